@@ -26,6 +26,23 @@ const FORMAT_VARIABLE: &str = "HOLDFAST_LOG_FORMAT";
 /// log client secrets.
 const CRATES: [&str; 6] = ["holdfast", "master", "agent", "raft", "edge", "tls"];
 
+/// Modules that a filter may name as part of `master` or `agent`, with the targets of their lines.
+const CRATE_TARGETS: [(&str, &str); 4] = [
+    ("master::history", "master_replica::history"),
+    ("master::leader", "master_replica::leader"),
+    ("master::machine", "master_replica::machine"),
+    ("agent::storage", "agent_storage"),
+];
+
+fn with_crate_targets(directives: &str) -> String {
+    let translated = directives.split(',').map(|directive| {
+        let mut targets = CRATE_TARGETS.iter();
+        let found = targets.find_map(|(module, to)| Some((to, directive.strip_prefix(module)?)));
+        found.map_or_else(|| directive.to_owned(), |(to, rest)| format!("{to}{rest}"))
+    });
+    translated.collect::<Vec<_>>().join(",")
+}
+
 /// A log filter that can be changed at run time.
 pub(crate) struct Filter {
     handle: reload::Handle<EnvFilter, Registry>,
@@ -53,7 +70,8 @@ impl Filter {
 pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
     let directives = std::env::var(FILTER_VARIABLE).unwrap_or_default();
     let directives = if directives.is_empty() { default } else { &directives };
-    let filter = EnvFilter::try_new(directives).map_err(|error| {
+    let translated = with_crate_targets(directives);
+    let filter = EnvFilter::try_new(&translated).map_err(|error| {
         Failure::Usage(format!(
             "environment variable {FILTER_VARIABLE}: '{directives}' is not a valid log filter: \
              {error}"
@@ -79,7 +97,7 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
         }
     };
     tracing_subscriber::registry().with(filter).with(lines).init();
-    Ok(Filter { handle, directives: directives.to_owned(), level: edge::verbosity::level() })
+    Ok(Filter { handle, directives: translated, level: edge::verbosity::level() })
 }
 
 /// Formats the fields of events and spans with control characters escaped: a line break in a
@@ -115,4 +133,16 @@ pub(crate) fn abort_on_panic() {
         print(panic);
         std::process::abort();
     }));
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_filter_reaches_the_modules_that_other_crates_hold() {
+        let filter = "info,master::leader::runtime=debug,master::api=warn,agent::storage=trace";
+        assert_eq!(
+            super::with_crate_targets(filter),
+            "info,master_replica::leader::runtime=debug,master::api=warn,agent_storage=trace"
+        );
+    }
 }

@@ -6,13 +6,14 @@
 //!
 //! - [`config`]: command-line flags
 //! - `startup`: resource detection and recovery from the checkpoint
-//! - `core`: the state machine: events in, actions out
+//! - `core`: the state machine, from the crate `agent_core`
 //! - `driver`: the event loop
 //! - `emulated`: an agent without real disks or processes, for benchmarks and simulations
 //! - `session`: leader discovery and the gRPC stream to the leader
 //! - `secrets`: fetches the values of secrets from the leader
 //! - `watchdog`: notices hung disks and processes, and sends heartbeats
-//! - `storage`: the checkpoint, and the volumes with their limits, usage and archives
+//! - `storage`: the checkpoint and the volumes, from the crate `agent_storage`
+//! - `archive`: the contents of a volume as a stream, for backups and moves
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
 //! - `jobs`: runs the steps of moves and backups that the leader assigns
 //! - `transfer`: copies volumes from and to other agents, for moves
@@ -22,9 +23,9 @@
 //!
 //! The agent runs on Linux only. Tasks are ordinary processes unless `--isolation` is set.
 
+mod archive;
 mod backup;
 pub mod config;
-mod core;
 mod driver;
 mod emulated;
 mod exec;
@@ -35,7 +36,6 @@ mod names;
 pub mod secrets;
 mod session;
 mod startup;
-mod storage;
 mod transfer;
 mod watchdog;
 
@@ -44,6 +44,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use agent_core as core;
+use agent_storage as storage;
 use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::net::TcpListener;

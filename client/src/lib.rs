@@ -17,6 +17,7 @@
 //! - `reads.rs`, `writes.rs`: shorthands for common routes
 //! - `watch.rs`: events, resumed after a failover
 //! - `context/`: the connection settings of the command line
+#![warn(missing_docs)]
 
 mod call;
 pub mod context;

@@ -7,10 +7,9 @@
 //!
 //! Every agent first makes 50,000 reservations and then removes the surplus. The memory allocator's
 //! history affects timing as much as the size does, so it has to be the same in all cases.
-#![allow(missing_docs, reason = "criterion's macros write undocumented functions")]
 #![allow(clippy::unwrap_used, reason = "a benchmark stops where it fails")]
 
-#[path = "../core/benches/rig/mod.rs"]
+#[path = "../state/tests/scripts/rig.rs"]
 mod rig;
 
 use std::hint::black_box;

@@ -5,9 +5,7 @@
 //! schedulers. This file starts and stops the process.
 //!
 //! - [`state`], [`allocator`], [`jobs`]: the pure core, from the `master_core` crate
-//! - [`history`]: recent events for subscribers
-//! - [`machine`]: adapts the state to the `raft` crate
-//! - [`leader`]: sessions, offers, proposals and reads
+//! - [`history`], [`machine`], [`leader`]: the running replica, from the `master_replica` crate
 //! - [`services`]: the scheduler of services and the format of their files (pure)
 //! - [`api`]: HTTP, gRPC and ZooKeeper endpoints
 //! - [`config`]: flags and their validation
@@ -21,10 +19,7 @@
 pub mod config;
 mod diagnostics;
 mod fitness;
-pub mod history;
 pub mod keyring;
-pub mod leader;
-pub mod machine;
 pub mod offline;
 mod process;
 mod restore_report;
@@ -39,6 +34,7 @@ use std::time::Duration;
 pub use edge::auth;
 use futures::future::BoxFuture;
 pub use master_core::{allocator, jobs, state};
+pub use master_replica::{history, leader, machine};
 pub use master_services as services;
 use raft::adapter::env::TlsNetwork;
 use raft::{Leadership, Node, StartError};

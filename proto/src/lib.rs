@@ -22,7 +22,6 @@ pub mod zk;
 
 mod generated {
     #![allow(
-        missing_docs,
         unreachable_pub,
         elided_lifetimes_in_paths,
         clippy::all,

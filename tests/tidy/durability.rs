@@ -9,8 +9,8 @@ const EXCEPTIONS: [(&str, usize, &str); 6] = [
     ("agent/src/exec/logs/rotation.rs", 1, "a task's output is not synced, and must not wait"),
     ("agent/src/exec/supervisor/sandbox.rs", 2, "no task resumes in its sandbox after a reboot"),
     ("agent/src/http/v0/mod.rs", 1, "the address of an executor, which a power failure ends"),
-    ("agent/src/storage/volumes/create.rs", 1, "renames and syncs by descriptor"),
-    ("agent/src/storage/volumes/trash.rs", 1, "renames and syncs by descriptor"),
+    ("agent/storage/src/volumes/create.rs", 1, "renames and syncs by descriptor"),
+    ("agent/storage/src/volumes/trash.rs", 1, "renames and syncs by descriptor"),
 ];
 
 fn renames(line: &str) -> bool {

@@ -33,7 +33,9 @@ fn serialized_names() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
         let Some((crate_folder, _)) = source.path.split_once("/src/") else { continue };
-        let crate_folder = crate_folder.trim_end_matches("/core");
+        // A type may move between the crates of one program.
+        let parts = ["/core", "/state", "/replica", "/storage"];
+        let crate_folder = parts.iter().fold(crate_folder, |it, part| it.trim_end_matches(part));
         let code = source.code().map(|(_, line)| line).filter(|line| !line.trim().is_empty());
         let code = code.collect::<Vec<_>>().join("\n");
         let code = versioned.replace_all(&code, plain_items);

@@ -9,24 +9,21 @@ use super::{Source, assert_none, root, sources};
 
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
-const LAYERS: [(&str, &str); 15] = [
-    ("master/core/src", "state jobs allocator leader"),
+const LAYERS: [(&str, &str); 16] = [
+    ("master/core/src", "jobs allocator leader"),
     ("master/core/src/leader", "constraints types core"),
-    (
-        "master/src",
-        "keyring history machine leader config restore_report diagnostics fitness metrics api \
-         process offline",
-    ),
+    ("master/src", "keyring config restore_report diagnostics fitness metrics api process offline"),
     (
         "master/src/api",
         "dns request render app write join drills scheduler unversioned extension moves advice \
          services repeat diagnostics operator search grpc zk server",
     ),
-    ("master/src/leader", "runtime handle"),
+    ("master/replica/src", "history machine leader"),
+    ("master/replica/src/leader", "runtime handle"),
     (
-        "master/core/src/state",
+        "master/state/src",
         "table values command agents operations frameworks reservations cluster services jobs \
-         restore desired events queries codec",
+         restore desired events queries codec testing",
     ),
     (
         "raft/src",
@@ -36,7 +33,7 @@ const LAYERS: [(&str, &str); 15] = [
     ("common/resources/src", "containers types resource set operation task cluster format"),
     (
         "agent/src",
-        "core config secrets watchdog names jobs storage transfer exec backup startup driver \
+        "config secrets watchdog names jobs archive transfer exec backup startup driver \
          session metrics http emulated",
     ),
     (
@@ -68,7 +65,7 @@ fn module_of(path: &str) -> &str {
 }
 
 /// Returns the targets of all `crate::`, `super::` and `self::` paths in a file, written like
-/// `master/core/src/state/State`.
+/// `master/state/src/State`.
 fn referenced_paths(source: &Source, pattern: &Regex) -> Vec<String> {
     let code: String = source.code().map(|(_, line)| format!("{line}\n")).collect();
     let crate_root = &source.path[..source.path.find("src/").unwrap() + "src".len()];

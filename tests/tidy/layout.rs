@@ -20,14 +20,21 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ("common/doctor", &["schema"]),
     ("ui", &["resources", "tls", "edge", "schema", "doctor", "client"]),
     ("raft", &["durable", "msgpack", "resources", "proto", "tls"]),
-    ("master/core", &["agent-protocol", "msgpack", "resources", "proto"]),
-    ("master/services", &["master-core", "resources", "agent-protocol", "schema", "edge", "proto"]),
+    ("master/state", &["agent-protocol", "msgpack", "resources"]),
+    ("master/core", &["master-state", "agent-protocol", "resources", "proto"]),
+    ("master/replica", &["master-core", "raft", "agent-protocol", "resources"]),
+    (
+        "master/services",
+        &["master-state", "master-core", "resources", "agent-protocol", "schema", "edge", "proto"],
+    ),
     (
         "master",
         &[
             "durable",
             "msgpack",
+            "master-state",
             "master-core",
+            "master-replica",
             "master-services",
             "agent-protocol",
             "resources",
@@ -39,9 +46,22 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
             "client",
         ],
     ),
+    ("agent/core", &["agent-protocol", "resources"]),
+    ("agent/storage", &["agent-core", "agent-protocol", "durable", "msgpack", "resources"]),
     (
         "agent",
-        &["agent-protocol", "durable", "msgpack", "resources", "proto", "tls", "edge", "client"],
+        &[
+            "agent-core",
+            "agent-storage",
+            "agent-protocol",
+            "durable",
+            "msgpack",
+            "resources",
+            "proto",
+            "tls",
+            "edge",
+            "client",
+        ],
     ),
     ("client/scheduler", &["client", "proto"]),
     ("chaos/linearizability", &[]),
@@ -74,12 +94,15 @@ fn crates_depend_downwards_only() {
         for table in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in keys(&manifest, table) {
                 let dependency = dependency.as_str();
-                if ours.contains(dependency) && !allowed.contains(&dependency) {
+                // The state stores protobuf messages undecoded, and its tests build some.
+                let is_allowed = allowed.contains(&dependency)
+                    || (name, table, dependency) == ("master/state", "dev-dependencies", "proto");
+                if ours.contains(dependency) && !is_allowed {
                     found.push(format!("{name} depends on {dependency}"));
                 }
                 if ["openraft", "redb"].contains(&dependency)
                     && name != "raft"
-                    && (name, dependency) != ("agent", "redb")
+                    && (name, dependency) != ("agent/storage", "redb")
                 {
                     found.push(format!("{name} depends on {dependency}"));
                 }

@@ -24,7 +24,7 @@ const PURE: [(&str, &[&str]); 9] = [
         ],
     ),
     (
-        "master/core/src/state/mod.rs",
+        "master/state/src/lib.rs",
         &[
             "resources",
             "agent_protocol",
@@ -33,7 +33,7 @@ const PURE: [(&str, &[&str]); 9] = [
             "msgpack",
             "sha2",
             "jiff::tz::Offset",
-            "crate::state",
+            "crate",
             "super",
             "self",
         ],
@@ -73,10 +73,7 @@ const PURE: [(&str, &[&str]); 9] = [
             "self",
         ],
     ),
-    (
-        "agent/src/core/mod.rs",
-        &["resources", "agent_protocol", "serde", "thiserror", "crate::core", "super", "self"],
-    ),
+    ("agent/core/src/lib.rs", &["resources", "agent_protocol", "serde", "crate", "super", "self"]),
 ];
 
 const LEADER_IMPORTS: &[&str] = &[
@@ -199,7 +196,7 @@ fn openraft_and_redb_are_used_only_by_their_adapters() {
     let mut found = Vec::new();
     for source in sources() {
         let is_raft = source.path.starts_with("raft/");
-        let is_checkpoint = source.path.starts_with("agent/src/storage/checkpoint");
+        let is_checkpoint = source.path.starts_with("agent/storage/src/checkpoint");
         for (number, line) in source.code() {
             for library in ["openraft", "redb"] {
                 let is_allowed = is_raft || (library == "redb" && is_checkpoint);

@@ -16,10 +16,10 @@ use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use super::job::{Job, Volume};
 use super::space::{Scratch, Space, delete_if_snapshot};
 use super::{fail, within};
+use crate::archive::mirror::{Check, Mirror, TreeSize, measure};
 use crate::exec::helper::{Interruption, while_paused};
 use crate::exec::isolation::entry::Entry;
 use crate::exec::runner::gc::remove_tree;
-use crate::storage::archive::mirror::{Check, Mirror, TreeSize, measure};
 use crate::storage::volumes::directory::open_root;
 use crate::storage::volumes::staging;
 

@@ -14,7 +14,7 @@ use super::locks::unlocking;
 use super::restic::{Call, Restic};
 use super::target::Target;
 use super::{fail, within};
-use crate::storage::archive::mirror::TreeSize;
+use crate::archive::mirror::TreeSize;
 
 /// The file with the service's definition.
 pub(super) const MANIFEST: &str = "holdfast.json";

@@ -17,11 +17,11 @@ use super::command::{self, Sandbox};
 use super::job::Volume;
 use super::restic::{Call, Restic};
 use super::{fail, holes, within};
+use crate::archive::import::empty;
+use crate::archive::mirror::measure;
 use crate::exec::helper::null;
 use crate::exec::runner::volume_plan::fill_paths;
 use crate::secrets::JobInputs;
-use crate::storage::archive::import::empty;
-use crate::storage::archive::mirror::measure;
 
 /// Volumes that are filled at the same time, each by its own restic.
 const PARALLEL_MAX: usize = 2;

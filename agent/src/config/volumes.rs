@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use clap::Args;
 
 use super::{ConfigError, invalid_flag};
+pub use crate::storage::limits::VolumeEnforcement;
 
 /// The unparsed flags for volume sizes.
 #[derive(Debug, Clone, Args)]
@@ -16,18 +17,6 @@ pub struct VolumeFlags {
     /// Project ids that --isolation=disk/xfs may assign to volumes
     #[arg(long, value_name = "[FIRST-LAST]", default_value = "[5000-10000]")]
     pub xfs_project_range: String,
-}
-
-/// The hard limit that new volumes on ROOT and PATH disks get. Existing volumes keep theirs.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum VolumeEnforcement {
-    /// Volumes are plain directories.
-    #[default]
-    None,
-    /// Volumes are ext4 images.
-    Image,
-    /// Volumes are directories with an XFS project quota, whose ids come from this range.
-    Quota(RangeInclusive<u32>),
 }
 
 impl VolumeFlags {

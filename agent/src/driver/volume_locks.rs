@@ -11,9 +11,9 @@ use resources::resource::Resource;
 use tracing::{error, info, warn};
 
 use super::event_loop::EventLoop;
+use crate::archive::import::{self, ImportMarker};
 use crate::core::event::{VolumeKey, VolumeRecord};
 use crate::core::volume_locks::{Activity, LockedVolume};
-use crate::storage::archive::import::{self, ImportMarker};
 use crate::storage::volumes::Volumes;
 use crate::storage::volumes::directory::open_root;
 

@@ -245,7 +245,7 @@ fn start_of_an_older_release_voids_the_stamps_and_its_markers_count() {
     for (marker, contents) in cases {
         let fixture = with_volume(DiskKind::Root);
         fixture.start().serve(&[vec![start_task(&fixture, 3)]]);
-        fixture.start().recovered.checkpoint.start_as_older_release();
+        fixture.start().recovered.checkpoint.start_as_older_release().unwrap();
         let markers = fixture.work_dir().join("unfilled");
         fs::create_dir(&markers).unwrap();
         if let Some(text) = marker {

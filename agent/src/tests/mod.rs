@@ -2,12 +2,12 @@
 //!
 //! - `harness/`: a synchronous agent that can be killed at failpoints
 //! - `live_agent.rs`: an agent with the real driver and supervisors
-//! - `script/`: golden scripts against the core
 //! - `crash.rs`, `crash_tasks.rs`: a crash at every step
 //! - `bad_input.rs`, `restart.rs`, `restored_checkpoint.rs`: damaged or changed environments
 //! - `supervised.rs`, `custom_executors.rs`, `task_termination.rs`, `task_users.rs`: real tasks
 //! - `rebuild.rs`, `survivors.rs`: a lost checkpoint, and the tasks that outlive their records
 //! - `failed_disks.rs`: disks that return errors
+//! - `volume_safety.rs`, `volume_images.rs`: the data of volumes across crashes and restores
 //! - `copies.rs`: the stamps of volumes
 //! - `volume_usage.rs`: the cost of measuring and listing volumes
 //! - `clean_stops.rs`: signals and grace periods
@@ -28,11 +28,11 @@ pub(crate) mod live_agent;
 mod rebuild;
 mod restart;
 mod restored_checkpoint;
-#[cfg(test)]
-mod script;
 mod supervised;
 mod survivors;
 mod task_termination;
 mod task_users;
+mod volume_images;
 mod volume_reports;
+mod volume_safety;
 mod volume_usage;

@@ -1,7 +1,7 @@
 //! Copies the volumes of moves between agents (see docs/volumes/moving-volumes.md). The leader
 //! assigns each pass of a move to both agents, with the move's secret. The target then posts an
 //! inventory of its copy to the source's port and receives the difference, in the format of
-//! `storage::archive`.
+//! `archive`.
 //!
 //! Nothing here is checkpointed. After a restart the leader assigns the pass again, and the
 //! inventory makes it skip what has arrived.

@@ -14,9 +14,9 @@ use ring::digest::{SHA256, digest};
 
 use super::job::Job;
 use super::{PATH, Transfers};
+use crate::archive::{self, pipe};
 use crate::core::event::VolumeKey;
 use crate::jobs;
-use crate::storage::archive::{self, pipe};
 
 /// Maximum size of an inventory, which allows for about 40 million files.
 const INVENTORY_BYTES_MAX: u64 = 4 << 30;

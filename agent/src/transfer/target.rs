@@ -22,7 +22,7 @@ use client::root_cause;
 
 use super::PATH;
 use super::job::{Job, disconnected};
-use crate::storage::archive::{self, pipe};
+use crate::archive::{self, pipe};
 
 /// While a task writes to the source, a pass is repeated until a round takes less than this. The
 /// final pass then finds only what changed in that time.

@@ -5,6 +5,7 @@
 //! - `calls.rs`, `operations.rs`: constructors of typed calls and operations
 //! - `session.rs`: adds heartbeats and calls to the stream of a [`Subscription`]
 //! - `driver.rs`: subscribes again, acknowledges and reconciles
+#![warn(missing_docs)]
 
 pub mod calls;
 mod driver;

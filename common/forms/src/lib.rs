@@ -4,6 +4,7 @@
 //! - `resource.rs`: Mesos' resources in JSON, which `schema` re-exports and `resources` validates
 //! - `lenient.rs`: serde helpers for Mesos' lenient JSON
 //! - `text.rs`: hand-written text files
+#![warn(missing_docs)]
 
 /// Defines an enum that is one of these strings in JSON. With `else`, a string from a newer master
 /// decodes as that variant, the default; an added `Unknown` would break the matches of callers.

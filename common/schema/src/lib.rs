@@ -12,6 +12,7 @@
 //! - `routes/`: the declaration of each route
 //! - `versioned.rs`, `released/`: the earlier forms of types that have gained keys
 //! - `openapi/`: the document
+#![warn(missing_docs)]
 
 #[macro_use]
 extern crate forms;

@@ -9,6 +9,7 @@
 //! - `handshake_error.rs`: readable, rate-limited handshake errors
 //! - `connect/`: name lookups and TCP connections, with or without TLS
 //! - `join/`: join tokens, and the certificates that masters issue to agents
+#![warn(missing_docs)]
 
 mod configs;
 pub mod connect;

@@ -1,10 +1,10 @@
 //! Measures the state's memory per idle agent, reservation, volume and settled operation, as growth
 //! in resident size. That includes allocator overhead. Nothing is freed between measurements. Run
 //! it with `cargo bench -p holdfast-master-core --bench memory`.
-#![allow(missing_docs, reason = "a benchmark has no documented parts")]
 #![allow(clippy::unwrap_used, reason = "a benchmark stops where it fails")]
 #![expect(clippy::print_stdout, reason = "the numbers are the output")]
 
+#[path = "../../state/tests/scripts/rig.rs"]
 mod rig;
 
 use std::fs;

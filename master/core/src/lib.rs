@@ -1,15 +1,15 @@
-//! The decisions of a master, as pure functions. Their tests build neither Raft nor the server.
+//! Owns the leader's decisions, as pure functions of the replicated state. Nothing here is
+//! replicated, and the tests build neither Raft nor the server.
 //!
-//! - [`state`]: the replicated state; commands in, responses and effects out
+//! Of the workspace, it may import `master_state`, `resources`, `agent_protocol` and `proto`.
+//!
+//! - [`state`]: the replicated state, from the `master_state` crate
 //! - [`jobs`]: the leader's part in moves, backups and restores
 //! - [`allocator`]: decides which resources are offered to which framework
 //! - [`leader`]: sessions, offers and proposals
 
-// The test support code shared with the benchmarks refers to this crate by name.
-#[cfg(test)]
-extern crate self as master_core;
-
 pub mod allocator;
 pub mod jobs;
 pub mod leader;
-pub mod state;
+
+pub use master_state as state;

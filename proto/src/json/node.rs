@@ -15,7 +15,6 @@ pub(super) const UNCOUNTED_BYTES_MAX: usize = 2 * Limit::JsonValues.max();
 
 /// One JSON value.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(missing_docs, reason = "the variants are JSON's types")]
 pub enum Node<'a> {
     Null,
     Bool(bool),

@@ -13,8 +13,8 @@ use zip::result::ZipError;
 use super::budget::Budget;
 use super::destination::Destination;
 use super::{EXECUTABLE_MODE, FILE_MODE};
-use crate::storage::archive::compression::gunzip;
-use crate::storage::archive::{Kind, Member, TarReader};
+use crate::archive::compression::gunzip;
+use crate::archive::{Kind, Member, TarReader};
 
 const TAR_EXTENSIONS: [&str; 9] =
     [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst"];

@@ -15,11 +15,11 @@ use tracing::{info, warn};
 
 use super::freeze::Lease;
 use super::{Admitted, Server, plain, recovering, status_of};
+use crate::archive::{self, pipe};
 use crate::core::event::VolumeKey;
 use crate::driver::{View, VolumeLock};
 use crate::exec::isolation::entry::Entry;
 use crate::exec::isolation::freeze::Frozen;
-use crate::storage::archive::{self, pipe};
 
 /// The response header with the approximate size of the archive.
 const ESTIMATED_BYTES: &str = "holdfast-estimated-bytes";

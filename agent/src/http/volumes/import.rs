@@ -10,8 +10,8 @@ use tokio::runtime::Handle as Runtime;
 use tracing::{info, warn};
 
 use super::{Admitted, discard, plain, status_of};
+use crate::archive::{Limits, pipe};
 use crate::http::json_response;
-use crate::storage::archive::{Limits, pipe};
 
 pub(super) async fn respond(admitted: Admitted, mut body: BodyDataStream) -> Response {
     let Admitted { driver, key, lock, has_option: allows_external_links, .. } = admitted;

@@ -23,7 +23,6 @@ pub const LABEL_BYTES_MAX: usize = 4096;
 
 /// An invalid wire resource. The variants follow the order of the checks.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidResource {
     #[error("missing required field '{field}'")]
     MissingField { field: &'static str },
@@ -150,7 +149,6 @@ impl fmt::Display for ListField {
 
 /// An operation that is invalid regardless of the agent's state.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidOperation {
     #[error("no resources are given")]
     Empty,

@@ -17,7 +17,6 @@ const SECONDS_MAX: f64 = 9_223_372_036.854_775;
 
 /// An invalid framework subscription.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidFramework {
     #[error("'FrameworkInfo.roles' must not be set without the MULTI_ROLE capability")]
     RolesWithoutMultiRole,

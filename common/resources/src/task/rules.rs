@@ -20,7 +20,6 @@ const GROUP_MEM_MIN: Scalar = Scalar::from_milli(32_000);
 
 /// Invalid resources of a task or executor.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidTaskResources {
     #[error("Task uses no resources")]
     Nothing,

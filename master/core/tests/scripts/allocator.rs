@@ -51,7 +51,7 @@ use super::lines::notation;
 
 #[test]
 fn allocator() {
-    super::run_all("allocator", || {
+    crate::golden::run_all("allocator", || {
         let mut runner = Runner::new();
         move |line: &str| runner.line(line)
     });

@@ -21,7 +21,6 @@ const DATA_BYTES_MAX: usize = 64 << 10;
 
 /// An invalid task, executor or task group.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidTask {
     #[error("Task is for agent '{}', and the offer is of agent '{offered}'", truncate::text(given))]
     OtherAgent { given: String, offered: AgentId },

@@ -56,7 +56,6 @@ enum Entities {
 
 /// A malformed ACL document.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidAcls {
     #[error("expected a JSON object with a list of rules per action: {0}")]
     Json(#[source] serde_json::Error),

@@ -25,7 +25,6 @@ use crate::types::truncate;
 
 /// A malformed value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidValue {
     #[error("value is empty")]
     Empty,
@@ -43,7 +42,6 @@ pub enum InvalidValue {
 
 /// An invalid `--resources` list.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidResources {
     #[error("resource '{}' needs exactly one ':'", truncate::text(.0))]
     Colon(String),
@@ -73,7 +71,6 @@ pub enum InvalidResources {
 
 /// An invalid `--attributes` list.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidAttributes {
     #[error("attribute '{}' is not name:value", truncate::text(.0))]
     Format(String),

@@ -1,5 +1,4 @@
 //! Counters of the leader's activity since the process started. Only metrics read them.
-#![expect(missing_docs, reason = "most counters are named after their metrics")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

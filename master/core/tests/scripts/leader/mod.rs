@@ -56,7 +56,7 @@ use super::lines::{Line, failure, members, operation, registration, schedulers};
 
 #[test]
 fn leader() {
-    super::run_all("leader", || {
+    crate::golden::run_all("leader", || {
         let mut runner = Runner::new();
         move |line: &str| runner.line(line)
     });

@@ -1,0 +1,136 @@
+//! Agent reachability. An agent is away after a ping timeout, unreachable if that lasts until a
+//! deadline, and unregistered after a graceful shutdown. Its reservations and volumes stay recorded
+//! throughout; only its tasks are affected (`tasks.rs`).
+//!
+//! The leader runs the timers and proposes the transitions. This module applies them.
+
+mod tasks;
+
+use resources::task::{StatusReason, TaskState};
+use resources::types::id::{AgentId, Seq};
+use resources::types::time::Timestamp;
+
+use super::Agent;
+use crate::command::rejection::Rejection;
+use crate::command::{Change, Code, Effect, FeedbackState, Notice, Response, level};
+use crate::frameworks::tasks::dedup_capacity_changes;
+pub use crate::values::{Away, Presence};
+use crate::{Moment, State};
+
+impl Agent {
+    /// Returns whether the agent counts towards cluster capacity: it is neither unreachable nor
+    /// unregistered.
+    #[must_use]
+    pub const fn is_counted(&self) -> bool {
+        self.presence.is_counted()
+    }
+}
+
+impl State {
+    /// Marks agents as away after the leader's ping timeout.
+    pub(crate) fn mark_away(
+        &mut self,
+        now: Moment,
+        agents: &[(AgentId, Timestamp)],
+    ) -> (Response, Vec<Effect>) {
+        let mut effects = Vec::new();
+        for (agent_id, deadline) in agents {
+            let Some(agent) = self.agents.get(agent_id) else { continue };
+            if !agent.presence.is_present() {
+                continue;
+            }
+            let agent = self.agent_mut(agent_id).expect("looked up above");
+            agent.absences += 1;
+            let (epoch, since, deadline) = (agent.absences, now.clock, *deadline);
+            agent.presence = Presence::Away(Away { epoch, since, deadline });
+            effects.push(Effect::Change(Change::AgentAway(agent_id.clone())));
+        }
+        (Response::Done, effects)
+    }
+
+    /// Ends an agent's absence, if `epoch` still names the current one.
+    pub(crate) fn mark_present(
+        &mut self,
+        agent_id: &AgentId,
+        epoch: u64,
+    ) -> (Response, Vec<Effect>) {
+        let away = self.agent(agent_id).and_then(|agent| agent.presence.away());
+        if away.is_none_or(|away| away.epoch != epoch) {
+            return (Response::Done, Vec::new());
+        }
+        let agent = self.agent_mut(agent_id).expect("looked up above");
+        let previous = std::mem::take(&mut agent.presence);
+        (Response::Done, vec![Effect::Change(Change::AgentReturned(agent_id.clone(), previous))])
+    }
+
+    /// Marks an agent unreachable, unless it has returned since the leader saw this absence.
+    pub(crate) fn mark_unreachable(
+        &mut self,
+        now: Moment,
+        agent_id: &AgentId,
+        expected: Away,
+    ) -> (Response, Vec<Effect>) {
+        let is_current =
+            self.agent(agent_id).is_some_and(|agent| agent.presence == Presence::Away(expected));
+        if !is_current {
+            return (Response::Done, Vec::new());
+        }
+        let agent = self.agent_mut(agent_id).expect("looked up above");
+        agent.presence = Presence::Unreachable { since: now.wall };
+        let mut effects = vec![Effect::Change(Change::AgentUnreachable(agent_id.clone()))];
+        effects.extend(self.mark_tasks_unreachable(now, agent_id));
+        effects.extend(self.notify_operations_unreachable(agent_id));
+        effects.extend(self.notify_agent_lost(agent_id));
+        effects.push(Effect::CapacityChanged(agent_id.clone()));
+        (Response::Done, dedup_capacity_changes(effects))
+    }
+
+    /// Records an agent's graceful shutdown and ends its tasks.
+    pub(crate) fn unregister(
+        &mut self,
+        now: Moment,
+        agent_id: &AgentId,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let presence = self.known_agent(agent_id)?.presence;
+        if matches!(presence, Presence::Unregistered { .. }) {
+            return Ok((Response::Done, Vec::new()));
+        }
+        let agent = self.agent_mut(agent_id).expect("looked up above");
+        agent.presence = Presence::Unregistered { at: now.wall };
+        let executed = agent.confirmed_seq;
+        let mut effects = vec![Effect::Change(Change::AgentUnregistered(agent_id.clone()))];
+        // The agent has stopped all that it ran. A pending launch will still start when it returns.
+        let mut processes = self.processes_on(agent_id, |_| true);
+        for hold in processes.iter_mut().flat_map(|(_, entry)| &mut entry.holds) {
+            hold.has_ended = hold.launch <= executed && self.level >= level::TASK_STATUSES;
+        }
+        let pending = self.unconfirmed_end(TaskState::Gone);
+        let state_of = |launch: Seq| if launch <= executed { TaskState::Gone } else { pending };
+        let cause = (StatusReason::AgentRemoved, Code::AgentUnregistered);
+        effects.extend(self.end_all_tasks(now, agent_id, state_of, cause));
+        effects.extend(self.stop_processes(agent_id, processes));
+        effects.extend(self.notify_operations_unreachable(agent_id));
+        effects.extend(self.notify_agent_lost(agent_id));
+        effects.push(Effect::CapacityChanged(agent_id.clone()));
+        Ok((Response::Done, dedup_capacity_changes(effects)))
+    }
+
+    /// Notifies every subscribed framework that an agent is lost.
+    pub(crate) fn notify_agent_lost(&self, agent_id: &AgentId) -> Vec<Effect> {
+        let subscribed = self.frameworks().filter(|framework| framework.is_subscribed());
+        let notify = |id| Effect::Notify(id, Box::new(Notice::AgentLost(agent_id.clone())));
+        subscribed.map(|framework| notify(framework.id.clone())).collect()
+    }
+
+    /// Sends OPERATION_UNREACHABLE for an agent's pending operations, which stay pending.
+    fn notify_operations_unreachable(&self, agent_id: &AgentId) -> Vec<Effect> {
+        let Some(agent) = self.agent(agent_id) else { return Vec::new() };
+        let unsettled = agent.pending.values().filter(|record| !record.is_settled());
+        let notices = unsettled.filter_map(|record| {
+            let (framework_id, mut status) = self.awaited_status(record)?;
+            status.state = FeedbackState::Unreachable;
+            Some(Effect::Notify(framework_id, Box::new(Notice::Operation(status))))
+        });
+        notices.collect()
+    }
+}

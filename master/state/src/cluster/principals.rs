@@ -1,0 +1,126 @@
+//! The principals that are created at run time. The API layer and the agents enforce their rights.
+
+use std::sync::Arc;
+
+use agent_protocol::account::{ACCOUNTS_MAX, Account, Accounts, Rights};
+use resources::types::id::Principal;
+
+use crate::command::Effect;
+use crate::command::rejection::Rejection;
+pub use crate::values::{PrincipalAction, PrincipalRefusal, PrincipalUpdate};
+use crate::{Moment, State};
+
+/// Maximum number of services that a refusal names.
+const NAMED_MAX: usize = 20;
+
+impl State {
+    /// Returns the principals.
+    #[must_use]
+    pub const fn accounts(&self) -> &Arc<Accounts> {
+        &self.accounts
+    }
+
+    pub(super) fn check_principal(&self, update: &PrincipalUpdate) -> Result<(), Rejection> {
+        let reject = |refusal| Rejection::Principal { name: update.name.to_string(), refusal };
+        self.principal_refusal(update).map(reject).map_or(Ok(()), Err)
+    }
+
+    fn principal_refusal(&self, update: &PrincipalUpdate) -> Option<PrincipalRefusal> {
+        let (PrincipalUpdate { name, action, .. }, accounts) = (update, &self.accounts);
+        match (action, accounts.get(name)) {
+            (PrincipalAction::Create(..), Some(_)) => Some(PrincipalRefusal::Exists),
+            (PrincipalAction::Create(..), None) if accounts.current().count() >= ACCOUNTS_MAX => {
+                Some(PrincipalRefusal::TooMany(ACCOUNTS_MAX))
+            }
+            (PrincipalAction::Create(_, digest), None)
+            | (PrincipalAction::Rotate(digest), Some(_)) => {
+                let current = accounts.current().filter_map(|(_, it)| it.digest.as_ref());
+                let is_used = current.chain(&accounts.revoked).any(|it| it == digest);
+                is_used.then_some(PrincipalRefusal::UsedSecret)
+            }
+            (_, None) => Some(PrincipalRefusal::Unknown),
+            // An agent has no say over a secret whose history the masters know.
+            (PrincipalAction::Revoke(digest), Some(account)) => {
+                let applies = account.is_restored && account.digest.as_ref() == Some(digest);
+                (!applies).then_some(PrincipalRefusal::Unknown)
+            }
+            (PrincipalAction::Delete { new_owner, has_file_admin, .. }, Some(account)) => {
+                let mut others = accounts.current().filter(|(other, _)| *other != name);
+                let keeps_admin = *has_file_admin
+                    || account.rights != Rights::Admin
+                    || others.any(|(_, it)| it.rights == Rights::Admin && it.digest.is_some());
+                if !keeps_admin {
+                    return Some(PrincipalRefusal::LastAdmin);
+                }
+                self.transfer_refusal(name, new_owner.as_ref())
+            }
+        }
+    }
+
+    /// Checks that the services of `name` keep running under `new_owner`. The API layer has checked
+    /// their users, and the ACLs of an owner from the credentials file.
+    fn transfer_refusal(
+        &self,
+        name: &Principal,
+        new_owner: Option<&Principal>,
+    ) -> Option<PrincipalRefusal> {
+        let mut owned = self.services_of(name);
+        let Some(new_owner) = new_owner else {
+            let names: Vec<_> = owned.take(NAMED_MAX).map(|it| it.name().to_owned()).collect();
+            return (!names.is_empty()).then_some(PrincipalRefusal::OwnsServices(names));
+        };
+        owned.find_map(|service| {
+            let role = &service.definition.role;
+            let may_run = |it: &Account| it.rights == Rights::Admin || it.manages(role);
+            if new_owner == name || !self.accounts.by_name.get(new_owner).is_none_or(may_run) {
+                return Some(PrincipalRefusal::UnfitOwner(service.name().to_owned()));
+            }
+            self.guarded_roles().contains(role).then(|| PrincipalRefusal::Guarded(role.clone()))
+        })
+    }
+
+    /// Returns the accounts with a new version, so that the agents get the change.
+    pub(crate) fn change_accounts(&mut self, now: Moment) -> &mut Accounts {
+        let accounts = Arc::make_mut(&mut self.accounts);
+        accounts.version = now.wall.as_nanos().max(accounts.version.saturating_add(1));
+        accounts
+    }
+
+    pub(super) fn set_principal(&mut self, now: Moment, update: &PrincipalUpdate) -> Vec<Effect> {
+        let PrincipalUpdate { name, action, more_roles } = update;
+        let accounts = self.change_accounts(now);
+        let old = accounts.by_name.remove(name);
+        if let Some(digest) = old.as_ref().and_then(|it| it.digest.as_ref()) {
+            accounts.revoke(digest);
+        }
+        if accounts.by_name.len() >= ACCOUNTS_MAX {
+            let deleted = accounts.by_name.iter().filter(|(_, it)| it.rights == Rights::Deleted);
+            let oldest = deleted.min_by_key(|(_, it)| it.updated_at).map(|(name, _)| name.clone());
+            accounts.by_name.retain(|name, _| Some(name) != oldest.as_ref());
+        }
+        let kept = old.map_or((Rights::Deleted, [].into()), |it| (it.rights, it.more_roles));
+        let ((rights, more_roles), digest) = match action {
+            PrincipalAction::Create(rights, digest) => {
+                ((rights.clone(), more_roles.clone()), Some(digest.clone()))
+            }
+            PrincipalAction::Rotate(digest) => (kept, Some(digest.clone())),
+            PrincipalAction::Revoke(_) => (kept, None),
+            PrincipalAction::Delete { .. } => ((Rights::Deleted, [].into()), None),
+        };
+        let account =
+            Account { rights, digest, updated_at: now.wall, is_restored: false, more_roles };
+        accounts.by_name.insert(name.clone(), account);
+        let PrincipalAction::Delete { new_owner, caller, .. } = action else { return Vec::new() };
+        self.transfer_services(now, name, new_owner.as_ref().or(caller.as_ref()))
+    }
+
+    pub(crate) fn mark_accounts_restored(&mut self) {
+        let accounts = Arc::make_mut(&mut self.accounts);
+        accounts.is_restore_open = !accounts.by_name.is_empty();
+        accounts.by_name.values_mut().for_each(|account| account.is_restored = true);
+    }
+
+    pub(crate) fn resume_accounts(&mut self) {
+        Arc::make_mut(&mut self.accounts).is_restore_open = false;
+    }
+}

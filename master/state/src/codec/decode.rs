@@ -1,0 +1,407 @@
+//! Decodes a snapshot. The bytes may come from a damaged disk, so every row is validated and
+//! nothing panics.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use resources::cluster::quota::QuotaConfig;
+use resources::containers::persistent::PersistentMap;
+use resources::containers::trie::Trie;
+use resources::operation::conversion::{Fold, fold};
+use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{AgentId, CheckpointId, OperationId, Seq};
+use serde::Deserialize as _;
+
+use super::frameworks::FrameworkReader;
+use super::{AgentRow, GoneRow, Head, Row, SnapshotError, StoppingRow, VERSION, ownership};
+use crate::agents::Agent;
+use crate::agents::gc::ForgottenAgent;
+use crate::agents::gone::GoneAgent;
+use crate::frameworks::tasks::{Executor, Stopping, StoppingTable};
+use crate::operations::OperationRecord;
+use crate::operations::idempotency::KeyTable;
+use crate::operations::transactions::TransactionRecord;
+use crate::reservations::ownership::Ownership;
+use crate::{LEVEL, State};
+
+/// Rebuilds a state from its chunks.
+///
+/// # Errors
+/// Fails if the bytes are damaged, incomplete or from a newer build.
+pub fn from_chunks(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, SnapshotError> {
+    let mut reader = Reader::default();
+    for chunk in chunks {
+        reader.read_chunk(&chunk)?;
+    }
+    reader.state.refresh_index();
+    match reader.expected_rows {
+        Some(expected) if expected + 1 == reader.rows => Ok(reader.state),
+        expected => Err(SnapshotError::Incomplete { rows: reader.rows, expected }),
+    }
+}
+
+#[derive(Default)]
+struct Reader {
+    state: State,
+    rows: u64,
+    expected_rows: Option<u64>,
+    current_agent: Option<PartialAgent>,
+    frameworks: FrameworkReader,
+    gone: Option<(GoneRow, Vec<(Resource, u64)>)>,
+}
+
+/// An agent whose rows are still being read.
+struct PartialAgent {
+    row: AgentRow,
+    confirmed: Vec<(Resource, u64)>,
+    pending: Trie<Seq, Arc<OperationRecord>>,
+    executors: Vec<Arc<Executor>>,
+    ownership: Ownership,
+    stopping: Vec<StoppingRow>,
+}
+
+impl Reader {
+    fn read_chunk(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
+        let mut rows = msgpack::Reader::new(chunk);
+        while !rows.is_empty() {
+            let row = Row::deserialize(&mut rows).map_err(|error| SnapshotError::Undecodable {
+                row: self.rows,
+                reason: error.to_string(),
+            })?;
+            self.read_row(row)?;
+        }
+        Ok(())
+    }
+
+    #[expect(clippy::too_many_lines, reason = "an arm for each kind of row")]
+    fn read_row(&mut self, row: Row) -> Result<(), SnapshotError> {
+        let out_of_place = SnapshotError::OutOfPlace { row: self.rows };
+        let is_first = self.rows == 0;
+        self.rows += 1;
+        if is_first != matches!(row, Row::Head(_)) || self.expected_rows.is_some() {
+            return Err(out_of_place);
+        }
+        match row {
+            Row::Head(head) => self.read_head(*head)?,
+            Row::Agent(row) => {
+                self.finish_agent()?;
+                let (confirmed, pending, executors, ownership, stopping) = Default::default();
+                let row = *row;
+                self.current_agent =
+                    Some(PartialAgent { row, confirmed, pending, executors, ownership, stopping });
+            }
+            Row::Confirmed { resource, count } => {
+                self.current_agent.as_mut().ok_or(out_of_place)?.confirmed.push((*resource, count));
+            }
+            Row::Pending(record) => {
+                let open = self.current_agent.as_mut().ok_or(out_of_place)?;
+                open.pending.insert(record.seq, Arc::new(*record));
+            }
+            Row::Executor(executor) => {
+                let open = self.current_agent.as_mut().ok_or(out_of_place)?;
+                open.executors.push(Arc::new(*executor));
+            }
+            Row::Ownership(row) => {
+                let accepted = self
+                    .current_agent
+                    .as_mut()
+                    .and_then(|open| ownership::read_row(&mut open.ownership, *row));
+                accepted.ok_or(out_of_place)?;
+            }
+            Row::Stopping(row) => {
+                self.current_agent.as_mut().ok_or(out_of_place)?.stopping.push(*row)
+            }
+            Row::Settled { number, record } => {
+                self.finish_agent()?;
+                self.read_settled(number, record).ok_or(out_of_place)?;
+            }
+            Row::Transaction(record) => {
+                self.finish_agent()?;
+                self.read_transaction(*record);
+            }
+            Row::Move(job) => {
+                self.finish_agent()?;
+                self.state.moves.insert(*job);
+            }
+            Row::Backup(row) => {
+                self.finish_agent()?;
+                self.state.moves.backups.add_row(row).ok_or(out_of_place)?;
+            }
+            Row::Drain(job) => {
+                self.finish_agent()?;
+                self.state.moves.drains.insert_mut(job.checkpoint_id.clone(), job);
+            }
+            Row::Key(entry) => {
+                self.finish_agent()?;
+                self.state.keys.can_insert(&entry).then_some(()).ok_or(out_of_place)?;
+                self.state.keys.insert(*entry);
+            }
+            row @ (Row::Framework(_)
+            | Row::Task(_)
+            | Row::CompletedTask { .. }
+            | Row::Unacknowledged(_)
+            | Row::Tombstone { .. }) => {
+                self.finish_agent()?;
+                let is_accepted = self.frameworks.read_row(&mut self.state, row)?;
+                is_accepted.then_some(()).ok_or(out_of_place)?;
+            }
+            row @ (Row::Quota(_)
+            | Row::Weight { .. }
+            | Row::Maintenance(_)
+            | Row::Acls(_)
+            | Row::Accounts(_)
+            | Row::Service(_)
+            | Row::Events(_)
+            | Row::Secret(_)
+            | Row::Guarded(_)
+            | Row::Token(_)
+            | Row::Purge(_)
+            | Row::MemberOperation(_)) => {
+                self.finish_agent()?;
+                self.read_cluster_row(row);
+            }
+            Row::Gone(row) => self.gone(*row)?,
+            Row::GoneHeld { resource, count } => {
+                self.gone.as_mut().ok_or(out_of_place)?.1.push((*resource, count));
+            }
+            Row::Forgotten { checkpoint_id, forgotten } => {
+                self.read_forgotten(checkpoint_id, forgotten)?;
+            }
+            Row::Alarm(alarm) => {
+                self.finish_agent()?;
+                self.state.alarms.push_back(alarm);
+            }
+            Row::End { rows } => {
+                self.finish_agent()?;
+                self.finish_gone();
+                self.frameworks.finish(&mut self.state)?;
+                self.expected_rows = Some(rows);
+            }
+        }
+        Ok(())
+    }
+
+    fn gone(&mut self, row: GoneRow) -> Result<(), SnapshotError> {
+        self.finish_agent()?;
+        self.finish_gone();
+        if self.state.gone.contains_key(&row.id) {
+            return Err(duplicate_agent(row.id));
+        }
+        self.gone = Some((row, Vec::new()));
+        Ok(())
+    }
+
+    fn read_forgotten(
+        &mut self,
+        id: CheckpointId,
+        forgotten: ForgottenAgent,
+    ) -> Result<(), SnapshotError> {
+        self.finish_agent()?;
+        self.finish_gone();
+        if self.state.forgotten.contains_key(&id)
+            || self.state.forgotten_ids.contains_key(&forgotten.agent_id)
+        {
+            return Err(duplicate_agent(forgotten.agent_id));
+        }
+        self.state.insert_forgotten(id, forgotten);
+        Ok(())
+    }
+
+    /// Reads a row of cluster-wide state.
+    fn read_cluster_row(&mut self, row: Row) {
+        match row {
+            Row::Quota(row) => {
+                let QuotaConfig { role, quota } = *row;
+                self.state.quotas.insert_mut(role, Arc::new(quota));
+            }
+            Row::Weight { role, weight } => self.state.weights.insert_mut(role, weight),
+            Row::Maintenance(mut maintenance) => {
+                maintenance.reindex();
+                self.state.maintenance = Arc::new(*maintenance);
+            }
+            Row::Accounts(accounts) => self.state.accounts = accounts.into(),
+            Row::Acls(text) => self.state.acls = Some(text),
+            Row::Service(it) => self.state.services.insert_mut(it.name().to_owned(), it.into()),
+            Row::Events(log) => self.state.events.insert_mut(log.service.clone(), log),
+            Row::Secret(secret) => self.state.secrets.push(*secret),
+            Row::Guarded(role) => self.state.guarded_roles.insert(role),
+            Row::Token(token) => self.state.tokens.insert_mut(token.id.clone(), *token),
+            Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
+            Row::MemberOperation(it) => self.state.member_operations.insert_mut(it.id, *it),
+            Row::Head(_)
+            | Row::Agent(_)
+            | Row::Confirmed { .. }
+            | Row::Pending(_)
+            | Row::Executor(_)
+            | Row::Ownership(_)
+            | Row::Stopping(_)
+            | Row::Settled { .. }
+            | Row::Transaction(_)
+            | Row::Key(_)
+            | Row::Move(_)
+            | Row::Backup(_)
+            | Row::Drain(_)
+            | Row::Framework(_)
+            | Row::Task(_)
+            | Row::CompletedTask { .. }
+            | Row::Unacknowledged(_)
+            | Row::Tombstone { .. }
+            | Row::Gone(_)
+            | Row::GoneHeld { .. }
+            | Row::Forgotten { .. }
+            | Row::Alarm(_)
+            | Row::End { .. } => unreachable!("the caller passes only cluster-wide rows"),
+        }
+    }
+
+    fn read_head(&mut self, head: Head) -> Result<(), SnapshotError> {
+        if head.version > VERSION || head.level > LEVEL {
+            return Err(SnapshotError::TooNew { version: head.version, level: head.level });
+        }
+        let mut keys = KeyTable::default();
+        keys.set_next_number(head.keys_next);
+        self.state = State {
+            keys,
+            level: head.level,
+            restore: head.restore,
+            drill: head.drill,
+            drill_log: head.drill_log,
+            elections: head.elections,
+            cluster_id: head.cluster_id,
+            incarnation: head.incarnation,
+            is_restored: head.is_restored,
+            clock: head.clock,
+            leader: head.leader,
+            masters: head.masters,
+            next_agent_number: head.agents_made,
+            settled_next: head.settled_next,
+            next_framework_number: head.frameworks_made,
+            member_change_count: head.member_changes_made,
+            declarations: head.declarations,
+            alarms: VecDeque::new(),
+            ..State::default()
+        };
+        Ok(())
+    }
+
+    /// Adds a settled operation. Returns `None` if its number is already taken.
+    fn read_settled(&mut self, number: u64, record: Arc<OperationRecord>) -> Option<()> {
+        if self.state.settled.contains_key(&number) {
+            return None;
+        }
+        let id = record.operation_id.clone();
+        self.state.settled.insert(number, id.clone());
+        if self.state.operations.get(&id).is_none() {
+            self.state.operations.insert(id, record);
+        }
+        Some(())
+    }
+
+    fn read_transaction(&mut self, mut record: TransactionRecord) {
+        // Recount instead of trusting the row: the count must match the operations present.
+        let is_known = |id: &&OperationId| self.state.operation(id).is_some();
+        record.remembered = record.operation_ids.iter().filter(is_known).count() as u64;
+        self.state.transactions.insert_mut(record.transaction_id.clone(), Arc::new(record));
+    }
+
+    fn finish_agent(&mut self) -> Result<(), SnapshotError> {
+        let Some(open) = self.current_agent.take() else { return Ok(()) };
+        let mut agent = open.build()?;
+        self.state.share_declared(&mut agent);
+        let State { agents, agents_by_checkpoint, .. } = &self.state;
+        if agents.contains_key(&agent.id) || agents_by_checkpoint.contains_key(&agent.checkpoint_id)
+        {
+            return Err(duplicate_agent(agent.id));
+        }
+        for record in agent.pending.values().filter(|record| !record.is_launch()) {
+            self.state.operations.insert(record.operation_id.clone(), Arc::clone(record));
+        }
+        let (id, checkpoint_id) = (agent.id.clone(), agent.checkpoint_id.clone());
+        self.state.agents_by_checkpoint.insert(checkpoint_id, id.clone());
+        self.state.agents.insert(id, Arc::new(agent));
+        Ok(())
+    }
+}
+
+/// Gone agents.
+impl Reader {
+    fn finish_gone(&mut self) {
+        let Some((row, resources)) = self.gone.take() else { return };
+        let GoneRow { id, checkpoint_id, info, at } = row;
+        let (number, resources) = (self.state.gone.size() as u64, Resources::from(resources));
+        self.state.insert_gone(GoneAgent {
+            number,
+            agent_id: id,
+            checkpoint_id,
+            info,
+            at,
+            resources,
+        });
+    }
+}
+
+impl PartialAgent {
+    fn build(self) -> Result<Agent, SnapshotError> {
+        let Self { row, confirmed, pending, executors, ownership, stopping } = self;
+        let agent_id = row.id.clone();
+        let inconsistent = |reason: String| SnapshotError::Inconsistent { agent_id, reason };
+        let issued = (row.confirmed_seq.0.saturating_add(1)..row.next_seq.0).map(Seq);
+        if !pending.keys().copied().eq(issued) {
+            return Err(inconsistent("its pending orders have gaps".to_owned()));
+        }
+        let open = pending.values().filter(|record| !record.is_settled());
+        let Fold { total, confirmed, failed } =
+            fold(confirmed.into(), open.map(|record| &record.operation));
+        if !failed.is_empty() {
+            return Err(inconsistent(format!("{} pending orders do not apply", failed.len())));
+        }
+        let mut agent = Agent {
+            id: row.id,
+            checkpoint_id: row.checkpoint_id,
+            principal: row.principal,
+            boot_counter: row.boot_counter,
+            base: Arc::new(row.info.resources.iter().collect()),
+            info: row.info,
+            status: row.status,
+            presence: row.presence,
+            absences: row.absences,
+            activation: row.activation,
+            registered_at: row.registered_at,
+            reregistered_at: row.reregistered_at,
+            confirmed,
+            confirmed_seq: row.confirmed_seq,
+            pending,
+            total,
+            next_seq: row.next_seq,
+            resource_version: row.resource_version,
+            unavailable: row.unavailable.into(),
+            failed_disks: row.failed_disks.into(),
+            adopted: row.adopts.map(Box::new),
+            ownership: Ownership { safeguards: row.safeguards.into_iter().collect(), ..ownership }
+                .into(),
+            used: Resources::new(),
+            used_by: PersistentMap::default(),
+            tasks: Trie::default(),
+            executors: PersistentMap::default(),
+            stopping: StoppingTable::default(),
+        };
+        for executor in executors {
+            if agent.executors.contains_key(&executor.name()) {
+                return Err(inconsistent("duplicate executor".to_owned()));
+            }
+            agent.add_executor(executor);
+        }
+        for StoppingRow { process, launch, asked_at: requested_at, hold } in stopping {
+            agent.add_stopping(
+                process,
+                Stopping { launch, requested_at, holds: Vec::from_iter(hold) },
+            );
+        }
+        Ok(agent)
+    }
+}
+
+fn duplicate_agent(agent_id: AgentId) -> SnapshotError {
+    SnapshotError::Inconsistent { agent_id, reason: "duplicate id or work directory".to_owned() }
+}

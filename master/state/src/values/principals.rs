@@ -1,0 +1,127 @@
+//! Changes to the principals that are created at run time.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use agent_protocol::account::Rights;
+use resources::types::id::Principal;
+use resources::types::role::Role;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// A change to one principal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrincipalUpdate {
+    /// The principal.
+    pub name: Principal,
+    /// The change.
+    pub action: PrincipalAction,
+    /// The further roles of a new principal.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub more_roles: BTreeSet<Role>,
+}
+
+impl PrincipalUpdate {
+    /// Returns a change without further roles.
+    #[must_use]
+    pub const fn new(name: Principal, action: PrincipalAction) -> Self {
+        Self { name, action, more_roles: BTreeSet::new() }
+    }
+
+    pub(crate) const fn is_for_drills(&self) -> bool {
+        matches!(self.action, PrincipalAction::Create(Rights::Drill(_), _))
+    }
+}
+
+/// The kinds of change. Secrets appear only as digests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PrincipalAction {
+    /// Create it with these rights and this secret.
+    Create(Rights, String),
+    /// Replace its secret.
+    Rotate(String),
+    /// Revoke this restored secret again, because an agent knows of its revocation.
+    Revoke(String),
+    /// Delete it.
+    Delete {
+        /// Takes over its services.
+        new_owner: Option<Principal>,
+        /// Without a new owner, releases the resources that its deleted services have left.
+        caller: Option<Principal>,
+        /// Whether the leader's credentials file has an administrator.
+        has_file_admin: bool,
+    },
+}
+
+impl fmt::Display for PrincipalUpdate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = &self.name;
+        match &self.action {
+            PrincipalAction::Create(rights, _) => {
+                write!(f, "create-principal {name} {rights}")?;
+                self.more_roles.iter().try_for_each(|role| write!(f, ", and for role {role}"))
+            }
+            PrincipalAction::Rotate(_) => write!(f, "rotate-principal {name}"),
+            PrincipalAction::Revoke(_) => write!(f, "revoke-principal {name}"),
+            PrincipalAction::Delete { new_owner, .. } => {
+                write!(f, "delete-principal {name}")?;
+                new_owner.iter().try_for_each(|owner| write!(f, " with new owner {owner}"))
+            }
+        }
+    }
+}
+
+/// The reason that a change is rejected. The text follows the principal's name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum PrincipalRefusal {
+    #[error("does not exist")]
+    Unknown,
+    #[error("already exists")]
+    Exists,
+    #[error("is defined in the masters' credentials file")]
+    InFile,
+    #[error("would exceed the limit of {0} principals")]
+    TooMany(usize),
+    #[error("cannot have a secret that has been used before")]
+    UsedSecret,
+    #[error("is the last administrator")]
+    LastAdmin,
+    #[error("owns services, which need a new owner: {}", .0.join(", "))]
+    OwnsServices(Vec<String>),
+    #[error("owns service '{0}', which the new owner may not run")]
+    UnfitOwner(String),
+    #[error("owns services in the guarded role '{0}', whose volumes no new owner could use")]
+    Guarded(Role),
+}
+
+impl PrincipalRefusal {
+    /// Returns what the request needs in order to succeed.
+    pub(crate) const fn wanted(&self) -> &'static str {
+        match self {
+            Self::Unknown | Self::InFile => "a principal that was created at run time",
+            Self::Exists => "an unused name",
+            Self::TooMany(_) => "room for another principal",
+            Self::UsedSecret => "a new secret",
+            Self::LastAdmin => "another administrator",
+            Self::OwnsServices(_) | Self::UnfitOwner(_) => "a new owner who may run the services",
+            Self::Guarded(_) => "a role without the role guard",
+        }
+    }
+
+    /// Returns one sentence on what to do next.
+    pub(crate) const fn hint(&self) -> &'static str {
+        match self {
+            Self::Unknown | Self::TooMany(_) => "See `holdfast principal list`",
+            Self::Exists => "Give it a new secret with `holdfast principal rotate`",
+            Self::InFile => "Edit the file of --credentials, and restart the masters",
+            Self::UsedSecret => "Generate another secret",
+            Self::LastAdmin => "First add one with `holdfast principal create NAME --admin`",
+            Self::OwnsServices(_) | Self::UnfitOwner(_) => {
+                "Name an administrator or a principal of the same role with --new-owner"
+            }
+            Self::Guarded(_) => {
+                "Turn the guard off, or revoke only the secret with `holdfast principal rotate`"
+            }
+        }
+    }
+}
