@@ -9,7 +9,7 @@ use super::{Source, assert_none, root, sources};
 
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
-const LAYERS: [(&str, &str); 16] = [
+const LAYERS: [(&str, &str); 17] = [
     ("master/core/src", "jobs allocator leader"),
     ("master/core/src/leader", "constraints types core"),
     ("master/src", "keyring config restore_report diagnostics fitness metrics api process offline"),
@@ -20,11 +20,8 @@ const LAYERS: [(&str, &str); 16] = [
     ),
     ("master/replica/src", "history machine leader"),
     ("master/replica/src/leader", "runtime handle"),
-    (
-        "master/state/src",
-        "table values command agents operations frameworks reservations cluster services jobs \
-         restore desired events queries codec testing",
-    ),
+    ("master/state/src", STATE_LAYERS),
+    ("master/state/src/addons", ADDON_LAYERS),
     (
         "raft/src",
         "machine config error status adapter log snapshot apply network membership health \
@@ -54,6 +51,10 @@ const LAYERS: [(&str, &str); 16] = [
     ("src/cli", "output client resource resolve selection watch listing mutation commands"),
     ("proto/src", "fields limits json writer recordio codec zk v0 convert"),
 ];
+
+pub(crate) const STATE_LAYERS: &str = "table values command agents operations frameworks \
+     reservations cluster queries addons hooks desired codec testing";
+pub(crate) const ADDON_LAYERS: &str = "services jobs restore events";
 
 /// Imports that still point upwards, one per line. Lines may be removed but not added.
 const EXCEPTIONS: &str = "tests/tidy/upward-imports.txt";

@@ -5,20 +5,24 @@
 //! - `builds.rs`: no library is built twice, and no test is left out
 //! - `ci.rs`: the steps and lanes of CI
 //! - `imports.rs`: the direction of imports between folders
+//! - `calls.rs`: the direction of method calls in the replicated state
 //! - `purity.rs`: pure modules and library boundaries
 //! - `durability.rs`: files are renamed only by the crate `durable`
 //! - `formats.rs`: serialized names, which are a storage format
+//! - `pins.rs`: what was recorded from the releases stays unchanged
 //! - `planted.rs`: the simulation's planted bugs
 //! - `docs.rs`: everything that the docs name exists
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod builds;
+mod calls;
 mod ci;
 mod docs;
 mod durability;
 mod formats;
 mod imports;
 mod layout;
+mod pins;
 mod planted;
 mod purity;
 

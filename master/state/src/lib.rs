@@ -17,11 +17,9 @@
 //! - `reservations/`: volume safeguards, the role guard, leases and purges
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs, membership changes, drills and elections
-//! - `services/`: definitions of services
-//! - `jobs/`: jobs that move volumes between agents, and to and from backups
-//! - `restore/`: what waits after a restore or recovery of the masters
+//! - `addons/`: services, jobs, restores and events
+//! - `hooks.rs`: the only way from the folders above to the add-ons
 //! - `desired/`: plans and applies the desired state of volumes and reservations
-//! - `events/`: the recent events of services
 //! - `codec/`: snapshot encoding
 //! - `testing.rs`: access for tests to states that no command can produce
 #![deny(
@@ -32,19 +30,17 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+mod addons;
 pub mod agents;
 pub mod cluster;
 pub mod codec;
 pub mod command;
 pub mod desired;
-pub mod events;
 pub mod frameworks;
-pub mod jobs;
+mod hooks;
 pub mod operations;
 mod queries;
 pub mod reservations;
-pub mod restore;
-pub mod services;
 pub mod table;
 #[cfg(debug_assertions)]
 #[doc(hidden)]
@@ -55,33 +51,23 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use agent_protocol::account::Accounts;
-use resources::cluster::quota::Quota;
-use resources::cluster::weight::Weight;
-use resources::containers::persistent::PersistentMap;
-use resources::containers::trie::Trie;
 use resources::types::id::{
-    AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, LogIndex, MasterId, OperationId,
-    Term,
+    AgentId, ClusterId, FrameworkId, Incarnation, LogIndex, MasterId, Term,
 };
-use resources::types::role::Role;
-use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use self::addons::Addons;
+pub use self::addons::{events, jobs, restore, services};
+use self::agents::Agents;
 pub use self::agents::activation::{Activation, Drain};
 pub use self::agents::gc::ForgottenAgent;
 pub use self::agents::gone::GoneAgent;
 pub use self::agents::presence::{Away, Presence};
-use self::agents::tokens::Token;
 pub use self::agents::{Agent, AgentStatus};
-use self::cluster::drill_log::DrillLog;
-use self::cluster::drills::Drill;
-use self::cluster::elections::ElectionLog;
+use self::cluster::Cluster;
 pub use self::cluster::maintenance::Maintenance;
-use self::cluster::members::{ChangeId, MemberOperation};
 pub use self::cluster::rules::Rule;
-use self::cluster::sums::KeptSums;
 use self::command::level;
 use self::command::limits;
 use self::command::moves::DrainRequest;
@@ -90,21 +76,16 @@ pub use self::command::rejection::{ActivationRefusal, RegistrationRefusal, Rejec
 pub use self::command::{
     Change, Code, Command, CommandKind, Effect, Message, Response, SourceAddr, SyncStatus,
 };
-use self::events::EventLog;
+use self::frameworks::Frameworks;
 pub use self::frameworks::apply_accept::VoidAccept;
 pub use self::frameworks::tasks::{KillRequest, Task, TaskName};
 pub use self::frameworks::{Connection, Framework};
-use self::jobs::Moves;
+use self::operations::Operations;
 pub use self::operations::dry_run::{DryRun, OperationRequest};
-use self::operations::idempotency::{KeyLimits, KeyLookup, KeyName, KeyTable};
+use self::operations::idempotency::{KeyLimits, KeyLookup, KeyName};
 pub use self::operations::transactions::{TransactionId, TransactionRecord, TransactionState};
 pub use self::operations::{OperationRecord, OperationState};
-use self::reservations::owner_guard::GuardedRoles;
-use self::reservations::ownership::purges::{Purge, PurgeId};
-use self::restore::RestorePhase;
-use self::services::Service;
-use self::services::index::Index;
-use self::services::secrets::Secrets;
+use self::reservations::Reservations;
 use self::table::Table;
 
 /// The highest feature level that this build supports.
@@ -130,59 +111,19 @@ pub struct State {
     /// Whether the state was restored from a backup and no leader has started a new incarnation
     /// yet.
     is_restored: bool,
-    /// Set from a restore until an operator finishes it.
-    restore: Option<RestorePhase>,
     clock: Timestamp,
     leader: Option<LeaderRecord>,
     /// The public address that each master announced when it last led.
     masters: BTreeMap<MasterId, String>,
-    agents: Trie<AgentId, Arc<Agent>>,
-    agents_by_checkpoint: Trie<CheckpointId, AgentId>,
-    next_agent_number: u64,
-    /// Agents that an operator marked gone. They are kept permanently.
-    gone: PersistentMap<AgentId, Arc<GoneAgent>>,
-    gone_checkpoints: PersistentMap<CheckpointId, AgentId>,
-    gone_order: PersistentMap<u64, AgentId>,
-    /// Garbage-collected agents by work directory, so that none is mistaken for a new agent.
-    forgotten: PersistentMap<CheckpointId, ForgottenAgent>,
-    forgotten_ids: PersistentMap<AgentId, CheckpointId>,
-    tokens: PersistentMap<String, Token>,
-    /// Pending and recently settled operations.
-    operations: Trie<OperationId, Arc<OperationRecord>>,
-    /// Settled operations, oldest first.
-    settled: Trie<u64, OperationId>,
-    settled_next: u64,
-    /// Transactions that still have an operation in `operations`.
-    transactions: PersistentMap<TransactionId, Arc<TransactionRecord>>,
-    moves: Moves,
-    keys: KeyTable,
     alarms: VecDeque<Alarm>,
-    frameworks: Table<FrameworkId, Framework>,
-    next_framework_number: u64,
-    /// Removed frameworks with their removal numbers. A tombstone is permanent unless this
-    /// cluster's counter issued the id; see `State::was_issued`.
-    tombstones: PersistentMap<FrameworkId, u64>,
-    /// The most recently removed frameworks, by removal number.
-    completed_frameworks: PersistentMap<u64, Arc<Framework>>,
-    quotas: PersistentMap<Role, Arc<Quota>>,
-    sums: KeptSums,
-    weights: PersistentMap<Role, Weight>,
-    maintenance: Arc<Maintenance>,
-    acls: Option<SharedStr>,
-    accounts: Arc<Accounts>,
-    services: Table<String, Service>,
-    index: Index,
-    events: PersistentMap<String, Arc<EventLog>>,
-    secrets: Secrets,
-    guarded_roles: GuardedRoles,
-    purges: PersistentMap<PurgeId, Purge>,
-    member_operations: PersistentMap<ChangeId, MemberOperation>,
-    member_change_count: u64,
-    drill: Option<Drill>,
-    drill_log: Arc<DrillLog>,
-    elections: Arc<ElectionLog>,
     /// The number of declarations that have changed anything.
     declarations: u64,
+    agents: Agents,
+    operations: Operations,
+    frameworks: Frameworks,
+    reservations: Reservations,
+    cluster: Cluster,
+    addons: Addons,
 }
 
 /// The record that a leader writes at the start of its term.
@@ -225,48 +166,17 @@ impl Default for State {
             cluster_id: None,
             incarnation: Incarnation(1),
             is_restored: false,
-            restore: None,
             clock: Timestamp::default(),
             leader: None,
             masters: BTreeMap::new(),
-            agents: Trie::default(),
-            agents_by_checkpoint: Trie::default(),
-            next_agent_number: 0,
-            gone: PersistentMap::default(),
-            gone_checkpoints: PersistentMap::default(),
-            gone_order: PersistentMap::default(),
-            forgotten: PersistentMap::default(),
-            forgotten_ids: PersistentMap::default(),
-            tokens: PersistentMap::default(),
-            operations: Trie::default(),
-            settled: Trie::default(),
-            settled_next: 0,
-            transactions: PersistentMap::default(),
-            moves: Moves::default(),
-            keys: KeyTable::default(),
             alarms: VecDeque::new(),
-            frameworks: Table::default(),
-            next_framework_number: 0,
-            tombstones: PersistentMap::default(),
-            completed_frameworks: PersistentMap::default(),
-            quotas: PersistentMap::default(),
-            sums: KeptSums::default(),
-            weights: PersistentMap::default(),
-            maintenance: Arc::default(),
-            acls: None,
-            accounts: Arc::default(),
-            services: Table::default(),
-            index: Index::default(),
-            events: PersistentMap::default(),
-            secrets: Secrets::default(),
-            guarded_roles: GuardedRoles::default(),
-            purges: PersistentMap::default(),
-            member_operations: PersistentMap::default(),
-            member_change_count: 0,
-            drill: None,
-            drill_log: Arc::default(),
-            elections: Arc::default(),
             declarations: 0,
+            agents: Agents::default(),
+            operations: Operations::default(),
+            frameworks: Frameworks::default(),
+            reservations: Reservations::default(),
+            cluster: Cluster::default(),
+            addons: Addons::default(),
         }
     }
 }
@@ -277,7 +187,7 @@ impl State {
     pub fn apply(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
         self.clock = self.clock.max(now.clock);
         let now = Moment { clock: self.clock, ..now };
-        self.keys.expire(now.clock, KeyLimits::for_level(self.level));
+        self.operations.keys.expire(now.clock, KeyLimits::for_level(self.level));
         let outcome = match &command.key {
             Some(key) => {
                 let (principal, key) = (command.principal.clone(), key.clone());
@@ -304,12 +214,12 @@ impl State {
         command: &Command,
         name: KeyName,
     ) -> (Response, Vec<Effect>) {
-        match self.keys.look_up(&name, command, KeyLimits::for_level(self.level)) {
+        match self.operations.keys.look_up(&name, command, KeyLimits::for_level(self.level)) {
             Ok(KeyLookup::Repeat(response)) => (response, Vec::new()),
             Ok(KeyLookup::Fresh(digest)) => {
                 let (response, effects) = self.execute(now, command);
                 let details = command.details.clone().filter(|_| self.level >= level::KEY_DETAILS);
-                self.keys.store(now, name, digest, details, &response);
+                self.operations.keys.store(now, name, digest, details, &response);
                 (response, effects)
             }
             Err(rejection) => (Response::Rejected(rejection), Vec::new()),
@@ -528,11 +438,11 @@ impl State {
     }
 
     pub const fn framework_table(&self) -> &Table<FrameworkId, Framework> {
-        &self.frameworks
+        &self.frameworks.by_id
     }
 
     fn agent_mut(&mut self, id: &AgentId) -> Option<&mut Agent> {
-        self.agents.get_mut(id).map(Arc::make_mut)
+        self.agents.by_id.get_mut(id).map(Arc::make_mut)
     }
 
     /// Returns an immutable view of the current state.

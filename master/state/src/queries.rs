@@ -57,11 +57,11 @@ impl State {
     }
     /// Returns all agents by id, including unreachable and unregistered ones.
     pub fn agents(&self) -> impl Iterator<Item = &Agent> {
-        self.agents.values().map(Arc::as_ref)
+        self.agents.by_id.values().map(Arc::as_ref)
     }
     /// Like `agents`, but yields handles that the caller can keep.
     pub fn shared_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
-        self.agents.values()
+        self.agents.by_id.values()
     }
     /// Returns the agents that count towards cluster capacity, by id.
     pub fn counted_agents(&self) -> impl Iterator<Item = &Agent> {
@@ -74,64 +74,64 @@ impl State {
     /// Looks up an agent that was marked gone.
     #[must_use]
     pub fn gone_agent(&self, id: &AgentId) -> Option<&GoneAgent> {
-        self.gone.get(id).map(Arc::as_ref)
+        self.agents.gone.get(id).map(Arc::as_ref)
     }
     /// Returns the agents that were marked gone, oldest first.
     pub fn gone_agents(&self) -> impl Iterator<Item = &GoneAgent> {
-        self.gone_order.values().filter_map(|id| self.gone_agent(id))
+        self.agents.gone_order.values().filter_map(|id| self.gone_agent(id))
     }
     /// Looks up a gone agent by its work directory.
     #[must_use]
     pub fn gone_agent_by_checkpoint(&self, checkpoint_id: &CheckpointId) -> Option<&GoneAgent> {
-        self.gone_agent(self.gone_checkpoints.get(checkpoint_id)?)
+        self.gone_agent(self.agents.gone_checkpoints.get(checkpoint_id)?)
     }
     /// Returns the number of agents, excluding gone and forgotten ones.
     #[must_use]
     pub fn agents_len(&self) -> usize {
-        self.agents.len()
+        self.agents.by_id.len()
     }
     /// Looks up an agent by id.
     #[must_use]
     pub fn agent(&self, id: &AgentId) -> Option<&Agent> {
-        self.agents.get(id).map(Arc::as_ref)
+        self.agents.by_id.get(id).map(Arc::as_ref)
     }
     /// Like `agent`, but returns a handle that outlives later changes to the state.
     #[must_use]
     pub fn shared_agent(&self, id: &AgentId) -> Option<Arc<Agent>> {
-        self.agents.get(id).cloned()
+        self.agents.by_id.get(id).cloned()
     }
     /// Looks up an agent by its work directory.
     #[must_use]
     pub fn agent_by_checkpoint(&self, checkpoint_id: &CheckpointId) -> Option<&Agent> {
-        self.agent(self.agents_by_checkpoint.get(checkpoint_id)?)
+        self.agent(self.agents.by_checkpoint.get(checkpoint_id)?)
     }
     /// Returns pending and recently settled operations by id, excluding launches.
     pub fn operations(&self) -> impl Iterator<Item = &OperationRecord> {
-        self.operations.values().map(Arc::as_ref)
+        self.operations.by_id.values().map(Arc::as_ref)
     }
     /// Looks up an operation by id.
     #[must_use]
     pub fn operation(&self, id: &OperationId) -> Option<&OperationRecord> {
-        self.operations.get(id).map(Arc::as_ref)
+        self.operations.by_id.get(id).map(Arc::as_ref)
     }
     /// Like `operation`, but returns a handle that outlives later changes to the state.
     #[must_use]
     pub fn shared_operation(&self, id: &OperationId) -> Option<Arc<OperationRecord>> {
-        self.operations.get(id).cloned()
+        self.operations.by_id.get(id).cloned()
     }
     /// Returns the retained transactions, by id.
     pub fn transactions(&self) -> impl Iterator<Item = &TransactionRecord> {
-        self.transactions.values().map(Arc::as_ref)
+        self.operations.transactions.values().map(Arc::as_ref)
     }
     /// Looks up a transaction by id.
     #[must_use]
     pub fn transaction(&self, id: &TransactionId) -> Option<&TransactionRecord> {
-        self.transactions.get(id).map(Arc::as_ref)
+        self.operations.transactions.get(id).map(Arc::as_ref)
     }
     /// Returns the table of idempotency keys.
     #[must_use]
     pub const fn keys(&self) -> &KeyTable {
-        &self.keys
+        &self.operations.keys
     }
     /// Returns an agent's unconfirmed orders in sequence order. The leader can resend from here at
     /// any time, so a lost `Effect::Order` does no harm.
@@ -148,27 +148,28 @@ impl State {
 impl State {
     /// Returns the frameworks that have not been removed, by id.
     pub fn frameworks(&self) -> impl Iterator<Item = &Framework> {
-        self.frameworks.values().map(Arc::as_ref)
+        self.frameworks.by_id.values().map(Arc::as_ref)
     }
     /// Looks up a framework that has not been removed.
     #[must_use]
     pub fn framework(&self, id: &FrameworkId) -> Option<&Framework> {
-        self.frameworks.get(id).map(Arc::as_ref)
+        self.frameworks.by_id.get(id).map(Arc::as_ref)
     }
     /// Looks up a framework, including the recently removed ones.
     #[must_use]
     pub fn live_or_completed_framework(&self, id: &FrameworkId) -> Option<&Framework> {
-        let completed = || self.completed_frameworks.get(self.tombstones.get(id)?);
-        self.frameworks.get(id).or_else(completed).map(Arc::as_ref)
+        let completed = || self.frameworks.completed.get(self.frameworks.tombstones.get(id)?);
+        self.frameworks.by_id.get(id).or_else(completed).map(Arc::as_ref)
     }
     /// Returns whether this framework was removed. Its id can never be used again.
     #[must_use]
     pub fn is_framework_removed(&self, id: &FrameworkId) -> bool {
-        self.tombstones.contains_key(id) || !self.frameworks.contains_key(id) && self.was_issued(id)
+        self.frameworks.tombstones.contains_key(id)
+            || !self.frameworks.by_id.contains_key(id) && self.was_issued(id)
     }
     /// Returns the recently removed frameworks, oldest first.
     pub fn completed_frameworks(&self) -> impl Iterator<Item = &Framework> {
-        self.completed_frameworks.values().map(Arc::as_ref)
+        self.frameworks.completed.values().map(Arc::as_ref)
     }
     /// Looks up a task that is live or whose terminal status is unacknowledged.
     #[must_use]
@@ -179,12 +180,8 @@ impl State {
     /// shut down removed frameworks and run `members` commands. Takes
     /// time linear in the agent's tasks and orders.
     pub fn instructions(&self, agent_id: &AgentId) -> impl Iterator<Item = Instruction> {
-        self.agent(agent_id)
-            .map(|agent| self.pending_instructions(agent))
-            .unwrap_or_default()
-            .into_iter()
-            .map(|instruction| self.with_stop_notice(instruction))
-            .chain(self.member_instructions(agent_id))
+        let pending = self.agent(agent_id).map(|agent| self.pending_instructions(agent));
+        self.with_service_instructions(agent_id, pending.unwrap_or_default())
     }
     /// Looks up an operation by its framework-assigned id, until its final status is acknowledged.
     #[must_use]

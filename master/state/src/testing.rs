@@ -15,7 +15,7 @@ pub fn agent_mut<'a>(state: &'a mut State, id: &AgentId) -> Option<&'a mut Agent
 }
 
 pub fn quotas_mut(state: &mut State) -> &mut PersistentMap<Role, Arc<Quota>> {
-    &mut state.quotas
+    &mut state.cluster.quotas
 }
 
 pub fn refresh_sums(state: &mut State) {
@@ -30,11 +30,11 @@ pub fn unclaimed_and_owed(state: &State, role: &Role, name: &str) -> (Scalar, Sc
 
 /// Adds a settled operation, and evicts none.
 pub fn push_settled(state: &mut State, record: OperationRecord) {
-    state.settled.insert(state.settled_next, record.operation_id.clone());
-    state.operations.insert(record.operation_id.clone(), Arc::new(record));
-    state.settled_next += 1;
+    state.operations.settled.insert(state.operations.settled_next, record.operation_id.clone());
+    state.operations.by_id.insert(record.operation_id.clone(), Arc::new(record));
+    state.operations.settled_next += 1;
 }
 
 pub fn settled_len(state: &State) -> usize {
-    state.settled.len()
+    state.operations.settled.len()
 }

@@ -101,7 +101,7 @@ impl State {
     /// Returns whether an agent's drain can complete. A spared instance may be between two tasks.
     #[must_use]
     pub fn can_complete_drain(&self, agent: &Agent) -> bool {
-        agent.can_complete_drain() && self.spared_instances(agent).next().is_none()
+        agent.can_complete_drain() && !self.has_spared_instances(agent)
     }
 
     /// Completes a drain. The leader's proposal may be stale, so the condition is checked again.
@@ -115,7 +115,7 @@ impl State {
             return (Response::Done, Vec::new());
         };
         let mut effects = self.set_activation(agent_id, Activation::Drained(drain));
-        self.clear_spared(agent_id);
+        self.on_drain_completed(agent_id);
         if drain.mark_gone {
             effects.extend(self.remove_as_gone(now, agent_id));
         }
@@ -140,7 +140,7 @@ impl State {
         max_grace: Option<Duration>,
     ) -> Option<Effect> {
         let task = self.task(&name.framework_id, &name.task_id)?;
-        if task.is_ended() || self.is_spared(task) {
+        if task.is_ended() || self.is_spared_by_drain(task) {
             return None;
         }
         let grace = drain_grace(task, max_grace);

@@ -61,7 +61,7 @@ impl Agent {
 impl State {
     /// Returns the garbage-collected agents, by work directory.
     pub fn forgotten_agents(&self) -> impl Iterator<Item = (&CheckpointId, &ForgottenAgent)> {
-        self.forgotten.iter()
+        self.agents.forgotten.iter()
     }
 
     /// Stores the record of a garbage-collected agent.
@@ -70,8 +70,8 @@ impl State {
         checkpoint_id: CheckpointId,
         forgotten: ForgottenAgent,
     ) {
-        self.forgotten_ids.insert_mut(forgotten.agent_id.clone(), checkpoint_id.clone());
-        self.forgotten.insert_mut(checkpoint_id, forgotten);
+        self.agents.forgotten_ids.insert_mut(forgotten.agent_id.clone(), checkpoint_id.clone());
+        self.agents.forgotten.insert_mut(checkpoint_id, forgotten);
     }
 
     /// Collects the listed agents, skipping any that has returned or gained state since the
@@ -79,12 +79,12 @@ impl State {
     pub(crate) fn forget(&mut self, agents: &[(AgentId, Timestamp)]) -> (Response, Vec<Effect>) {
         let mut effects = Vec::new();
         for (agent_id, since) in agents {
-            let Some(agent) = self.agents.get(agent_id).cloned() else { continue };
+            let Some(agent) = self.agents.by_id.get(agent_id).cloned() else { continue };
             if agent.forgettable_since() != Some(*since) {
                 continue;
             }
-            self.agents.remove(agent_id);
-            self.agents_by_checkpoint.remove(&agent.checkpoint_id);
+            self.agents.by_id.remove(agent_id);
+            self.agents.by_checkpoint.remove(&agent.checkpoint_id);
             let (agent_id, confirmed_seq) = (agent_id.clone(), agent.confirmed_seq);
             let principal = agent.principal.clone();
             let forgotten = ForgottenAgent { agent_id: agent_id.clone(), confirmed_seq, principal };
@@ -101,7 +101,7 @@ impl State {
         now: Moment,
         registration: &Registration,
     ) -> Option<Agent> {
-        let forgotten = self.forgotten.get(&registration.checkpoint_id)?;
+        let forgotten = self.agents.forgotten.get(&registration.checkpoint_id)?;
         let mut agent = Agent::from_registration(forgotten.agent_id.clone(), registration, now);
         agent.presence = Presence::Unregistered { at: Timestamp::default() };
         agent.principal.clone_from(&forgotten.principal);
@@ -113,9 +113,9 @@ impl State {
     /// Moves a garbage-collected agent back into the agent table.
     pub(super) fn restore_forgotten(&mut self, now: Moment, registration: &Registration) {
         let Some(agent) = self.rebuild_forgotten(now, registration) else { return };
-        self.forgotten.remove_mut(&agent.checkpoint_id);
-        self.forgotten_ids.remove_mut(&agent.id);
-        self.agents_by_checkpoint.insert(agent.checkpoint_id.clone(), agent.id.clone());
-        self.agents.insert(agent.id.clone(), Arc::new(agent));
+        self.agents.forgotten.remove_mut(&agent.checkpoint_id);
+        self.agents.forgotten_ids.remove_mut(&agent.id);
+        self.agents.by_checkpoint.insert(agent.checkpoint_id.clone(), agent.id.clone());
+        self.agents.by_id.insert(agent.id.clone(), Arc::new(agent));
     }
 }

@@ -41,7 +41,7 @@ impl State {
         now: Moment,
         agent_id: &AgentId,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
-        if self.gone.contains_key(agent_id) {
+        if self.agents.gone.contains_key(agent_id) {
             return Ok((Response::Done, Vec::new()));
         }
         self.known_agent(agent_id)?;
@@ -52,7 +52,7 @@ impl State {
         let state = TaskState::GoneByOperator;
         let cause = (StatusReason::AgentRemovedByOperator, Code::AgentGone);
         let mut effects = self.end_all_tasks(now, agent_id, |_| state, cause);
-        let Some(agent) = self.agents.get(agent_id).cloned() else { return effects };
+        let Some(agent) = self.agents.by_id.get(agent_id).cloned() else { return effects };
         for (process, entry) in agent.stopping.iter() {
             effects.extend(self.notify_ended(agent_id, process, &entry.holds, state, now.wall));
         }
@@ -60,8 +60,8 @@ impl State {
         let settled =
             unsettled.map(|record| settle_as_gone(record, now.wall, self.level)).collect();
         effects.extend(self.record_settled(settled));
-        self.agents.remove(agent_id);
-        self.agents_by_checkpoint.remove(&agent.checkpoint_id);
+        self.agents.by_id.remove(agent_id);
+        self.agents.by_checkpoint.remove(&agent.checkpoint_id);
         self.revoke_tokens_of(&agent);
         let resources = agent.total.checkpointed();
         for resource in resources.iter() {
@@ -73,7 +73,7 @@ impl State {
             }));
         }
         self.insert_gone(GoneAgent {
-            number: self.gone.size() as u64,
+            number: self.agents.gone.size() as u64,
             agent_id: agent_id.clone(),
             checkpoint_id: agent.checkpoint_id.clone(),
             info: Arc::clone(&agent.info),
@@ -89,12 +89,12 @@ impl State {
     /// Stores a gone agent and clears the resources of the oldest one beyond the limit.
     pub(crate) fn insert_gone(&mut self, gone: GoneAgent) {
         let (number, agent_id) = (gone.number, gone.agent_id.clone());
-        self.gone_checkpoints.insert_mut(gone.checkpoint_id.clone(), agent_id.clone());
-        self.gone_order.insert_mut(number, agent_id.clone());
-        self.gone.insert_mut(agent_id, Arc::new(gone));
+        self.agents.gone_checkpoints.insert_mut(gone.checkpoint_id.clone(), agent_id.clone());
+        self.agents.gone_order.insert_mut(number, agent_id.clone());
+        self.agents.gone.insert_mut(agent_id, Arc::new(gone));
         let Some(oldest) = number.checked_sub(limits::GONE_AGENTS_REMEMBERED_MAX) else { return };
-        if let Some(id) = self.gone_order.get(&oldest).cloned()
-            && let Some(gone) = self.gone.get_mut(&id)
+        if let Some(id) = self.agents.gone_order.get(&oldest).cloned()
+            && let Some(gone) = self.agents.gone.get_mut(&id)
         {
             Arc::make_mut(gone).resources = Resources::new();
         }

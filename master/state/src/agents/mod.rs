@@ -46,15 +46,34 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
 use self::activation::Activation;
+use self::gc::ForgottenAgent;
+use self::gone::GoneAgent;
 use self::presence::Presence;
 use self::reconcile::{Comparison, DiskState, IdChange, Reregistration, compare, stop_unwanted};
 pub use self::sync_status::{AgentStatus, Divergence, Regression};
+use self::tokens::Token;
 use super::command::rejection::{RegistrationRefusal, Rejection};
 use super::command::{Change, Code, Effect, Response, SyncStatus};
 use super::frameworks::tasks::{Executor, StoppingTable, TaskName, dedup_capacity_changes};
 use super::reservations::ownership::Ownership;
 use super::{Moment, State};
 use crate::command::records::OperationRecord;
+
+/// The fields of the state that this folder owns.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Agents {
+    pub(crate) by_id: Trie<AgentId, Arc<Agent>>,
+    pub(crate) by_checkpoint: Trie<CheckpointId, AgentId>,
+    pub(crate) next_number: u64,
+    /// Agents that an operator marked gone. They are kept permanently.
+    pub(crate) gone: PersistentMap<AgentId, Arc<GoneAgent>>,
+    pub(crate) gone_checkpoints: PersistentMap<CheckpointId, AgentId>,
+    pub(crate) gone_order: PersistentMap<u64, AgentId>,
+    /// Garbage-collected agents by work directory, so that none is mistaken for a new agent.
+    pub(crate) forgotten: PersistentMap<CheckpointId, ForgottenAgent>,
+    pub(crate) forgotten_ids: PersistentMap<AgentId, CheckpointId>,
+    pub(crate) tokens: PersistentMap<String, Token>,
+}
 
 /// A registered agent. Invariant: `total = fold(confirmed, pending)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -227,9 +246,9 @@ impl State {
         let mut comparison = compare(self, registration);
         let is_refused = matches!(comparison, Comparison::Refuse(_));
         // The branches below need a full record, so restore a garbage-collected agent first.
-        if self.forgotten.contains_key(&registration.checkpoint_id) && !is_refused {
+        if self.agents.forgotten.contains_key(&registration.checkpoint_id) && !is_refused {
             self.restore_forgotten(now, registration);
-            self.await_unknown(registration);
+            self.on_agent_recorded(registration);
             comparison = compare(self, registration);
         }
         match comparison {
@@ -266,15 +285,15 @@ impl State {
             agent.adopt_unknown_history(registration)
         };
         let checkpoint_id = agent.checkpoint_id.clone();
-        self.agents_by_checkpoint.insert(checkpoint_id.clone(), id.clone());
-        self.agents.insert(id.clone(), Arc::new(agent));
+        self.agents.by_checkpoint.insert(checkpoint_id.clone(), id.clone());
+        self.agents.by_id.insert(id.clone(), Arc::new(agent));
         let change = Change::AgentAdded(id.clone(), checkpoint_id);
         let mut effects = vec![Effect::Change(change)];
         for text in alarm.into_iter().chain(import::id_alarm(&id, registration)) {
             effects.extend(self.raise_alarm(now.index, text));
         }
-        self.await_unknown(registration);
-        effects.extend(self.note_return(now, &id, true));
+        self.on_agent_recorded(registration);
+        effects.extend(self.on_agent_registered(now, &id, true));
         self.record_unknown_processes(&id, registration);
         let sync_status = self.agent(&id).expect("inserted above").status.sync_status();
         let response = Response::Registered { agent_id: id.clone(), sync_status };
@@ -285,7 +304,9 @@ impl State {
     /// Saves memory by sharing declared resources and ownership with an agent that has a nearby id.
     /// Machines that register in succession are usually identical.
     pub(super) fn share_declared(&self, agent: &mut Agent) {
-        let Some(neighbor) = self.agents.near(&agent.id) else { return agent.index_volumes() };
+        let Some(neighbor) = self.agents.by_id.near(&agent.id) else {
+            return agent.index_volumes();
+        };
         if neighbor.info.resources == agent.info.resources {
             agent.total = agent.total.shared_with(&neighbor.base);
             agent.base = Arc::clone(&neighbor.base);
@@ -302,16 +323,16 @@ impl State {
 
     /// Returns whether a current, gone or garbage-collected agent has this id.
     fn is_agent_id_taken(&self, id: &AgentId) -> bool {
-        self.agents.contains_key(id)
+        self.agents.by_id.contains_key(id)
             || self.gone_agent(id).is_some()
-            || self.forgotten_ids.contains_key(id)
+            || self.agents.forgotten_ids.contains_key(id)
     }
 
     /// Returns a new id, `<cluster id>-S<n>`. The counter is replicated, so no id is issued twice.
     pub(super) fn fresh_agent_id(&mut self) -> AgentId {
         let cluster_id = self.cluster_id.as_ref().expect("compare() requires a formed cluster");
-        let number = self.next_agent_number;
-        self.next_agent_number += 1;
+        let number = self.agents.next_number;
+        self.agents.next_number += 1;
         AgentId::parse(format!("{cluster_id}-S{number}"))
             .expect("a cluster id is short, and the rest are letters and digits")
     }
@@ -326,7 +347,8 @@ impl State {
             reregistration;
         let mut effects = Vec::new();
         agent.reregistered_at = Some(now.wall);
-        let known = self.agents.get(&old_id).expect("compare() found the agent in this state");
+        let known =
+            self.agents.by_id.get(&old_id).expect("compare() found the agent in this state");
         if known.total != agent.total {
             agent.bump_version(now.index);
         }
@@ -354,11 +376,11 @@ impl State {
             effects.push(Effect::Acknowledge(agent_id.clone(), agent.confirmed_seq));
         }
         let stamped = agent.set_settled_at(settled, now.wall, self.level);
-        self.agents.insert(agent_id.clone(), Arc::new(*agent));
+        self.agents.by_id.insert(agent_id.clone(), Arc::new(*agent));
         effects.extend(self.record_settled(stamped));
         effects.extend(self.end_lost_processes(now, &agent_id, &process_diff));
         effects.extend(self.restore_unreachable_tasks(now, &agent_id, registration));
-        effects.extend(self.note_return(now, &agent_id, is_ahead));
+        effects.extend(self.on_agent_registered(now, &agent_id, is_ahead));
         self.record_unknown_processes(&agent_id, registration);
         let instruction = stop_unwanted(self, registration).into_iter();
         effects.extend(
@@ -375,14 +397,14 @@ impl State {
         for record in agent.pending.values() {
             let record = Arc::new(OperationRecord { agent_id: new.clone(), ..(**record).clone() });
             if !record.is_launch() {
-                self.operations.insert(record.operation_id.clone(), Arc::clone(&record));
+                self.operations.by_id.insert(record.operation_id.clone(), Arc::clone(&record));
             }
             renamed.insert(record.seq, record);
         }
         agent.pending = renamed;
         self.move_tasks(agent, old, &new);
-        self.agents.remove(old);
-        self.agents_by_checkpoint.insert(agent.checkpoint_id.clone(), new.clone());
+        self.agents.by_id.remove(old);
+        self.agents.by_checkpoint.insert(agent.checkpoint_id.clone(), new.clone());
         agent.id = new;
     }
 }

@@ -14,7 +14,7 @@ impl State {
         if let Some(agent) = self.agent_by_checkpoint(checkpoint_id) {
             return Some((&agent.id, agent.principal.as_ref()?));
         }
-        let forgotten = self.forgotten.get(checkpoint_id)?;
+        let forgotten = self.agents.forgotten.get(checkpoint_id)?;
         Some((&forgotten.agent_id, forgotten.principal.as_ref()?))
     }
 
@@ -42,8 +42,8 @@ impl State {
             let change = Change::AgentUpdated(agent_id.clone());
             return Ok((Response::Done, vec![Effect::Change(change)]));
         }
-        let checkpoint_id = self.forgotten_ids.get(agent_id);
-        let forgotten = checkpoint_id.and_then(|id| self.forgotten.get_mut(id));
+        let checkpoint_id = self.agents.forgotten_ids.get(agent_id);
+        let forgotten = checkpoint_id.and_then(|id| self.agents.forgotten.get_mut(id));
         let unknown = || Rejection::UnknownAgent { agent_id: agent_id.clone() };
         forgotten.ok_or_else(unknown)?.principal = principal.cloned();
         Ok((Response::Done, Vec::new()))

@@ -101,7 +101,7 @@ impl State {
 fn copies(agent: &Agent, total: &Resources, used_seq: Seq) -> Vec<CopyReport> {
     let reports = total.volumes().filter_map(volume_name).map(|name| {
         let contents =
-            if agent.is_left_unfilled(&name) { Contents::Abandoned } else { Contents::Complete };
+            if agent.is_copy_abandoned(&name) { Contents::Abandoned } else { Contents::Complete };
         let flaw = Some(Flaw::Missing);
         let stamp = CopyStamp { contents, used_seq, flaw, ..CopyStamp::default() };
         CopyReport { role: name.0, volume_id: name.1, stamp, is_in_use: false }

@@ -40,13 +40,13 @@ impl Agent {
 impl State {
     /// Returns all tokens, by id.
     pub fn tokens(&self) -> impl Iterator<Item = &Token> {
-        self.tokens.values()
+        self.agents.tokens.values()
     }
 
     /// Returns a token.
     #[must_use]
     pub fn token(&self, id: &str) -> Option<&Token> {
-        self.tokens.get(id)
+        self.agents.tokens.get(id)
     }
 
     /// Returns whether a token is from before a restore or recovery of the masters.
@@ -94,9 +94,9 @@ impl State {
         }
         let old = unused().filter(|it| it.expires_at + EXPIRED_RETENTION < now);
         for id in old.map(|it| it.id.clone()).collect::<Vec<_>>() {
-            self.tokens.remove_mut(&id);
+            self.agents.tokens.remove_mut(&id);
         }
-        self.tokens.insert_mut(token.id.clone(), token.clone());
+        self.agents.tokens.insert_mut(token.id.clone(), token.clone());
         Ok(())
     }
 
@@ -147,7 +147,7 @@ impl State {
 
     fn record_join(&mut self, token: Token) {
         self.revoke_tokens(|it| it.is_joined() && it.principal == token.principal);
-        self.tokens.insert_mut(token.id.clone(), token);
+        self.agents.tokens.insert_mut(token.id.clone(), token);
     }
 
     /// Revokes the tokens of a removed agent, unless its host runs another work directory.
@@ -161,7 +161,7 @@ impl State {
 
     fn revoke_tokens(&mut self, matches: impl Fn(&Token) -> bool) {
         for token in self.tokens().filter(|it| matches(it)).cloned().collect::<Vec<_>>() {
-            self.tokens.insert_mut(token.id.clone(), Token { is_revoked: true, ..token });
+            self.agents.tokens.insert_mut(token.id.clone(), Token { is_revoked: true, ..token });
         }
     }
 

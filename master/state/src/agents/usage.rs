@@ -75,7 +75,7 @@ impl Agent {
             self.trashed().collect(),
             self.expired(),
             self.possibly_used(),
-            self.withheld_by_moves(),
+            self.locked_by_jobs(),
             self.possibly_outdated(),
             self.on_failed_disks(),
         ];
@@ -93,7 +93,7 @@ impl Agent {
                 || self.failed_disks.iter().any(|disk| disk.holds(it))
         });
         let claimed = self.claims().map(|(_, claimed)| claimed.subset(touched));
-        union(claimed.chain([whole, self.withheld_by_moves().subset(touched)]))
+        union(claimed.chain([whole, self.locked_by_jobs().subset(touched)]))
     }
 
     /// Returns the part of the entries that match `touched` which is neither used nor withheld.

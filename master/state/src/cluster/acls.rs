@@ -25,11 +25,11 @@ impl State {
     /// Returns the replicated ACLs, if any are set.
     #[must_use]
     pub const fn acls(&self) -> Option<&SharedStr> {
-        self.acls.as_ref()
+        self.cluster.acls.as_ref()
     }
 
     pub(super) fn set_acls(&mut self, update: &AclUpdate) -> Vec<Effect> {
-        self.acls.clone_from(&update.text);
+        self.cluster.acls.clone_from(&update.text);
         vec![Effect::Change(Change::AclsReplaced)]
     }
 }

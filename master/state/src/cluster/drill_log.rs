@@ -169,7 +169,7 @@ impl State {
     /// Returns the history of drills.
     #[must_use]
     pub fn drill_log(&self) -> &DrillLog {
-        &self.drill_log
+        &self.cluster.drill_log
     }
 
     pub(crate) fn change_drill_log(
@@ -178,8 +178,8 @@ impl State {
         principal: Option<&Principal>,
         command: &DrillLogCommand,
     ) -> Result<(), DrillRefusal> {
-        self.drill_log.check(command)?;
-        let log = Arc::make_mut(&mut self.drill_log);
+        self.cluster.drill_log.check(command)?;
+        let log = Arc::make_mut(&mut self.cluster.drill_log);
         match command.clone() {
             DrillLogCommand::Schedule(interval) => {
                 // Each scheduled run states its interval, which must not postpone the deadline.

@@ -39,7 +39,7 @@ impl State {
     /// Returns the running drill.
     #[must_use]
     pub const fn drill(&self) -> Option<&Drill> {
-        self.drill.as_ref()
+        self.cluster.drill.as_ref()
     }
 
     /// Checks a step before it is proposed. `apply` repeats the check.
@@ -47,7 +47,7 @@ impl State {
     /// # Errors
     /// Returns the reason for which `apply` would refuse it now.
     pub fn check_drill(&self, DrillCommand { id, step }: DrillCommand) -> Result<(), DrillRefusal> {
-        match (step, &self.drill) {
+        match (step, &self.cluster.drill) {
             (DrillStep::End | DrillStep::Expire, _) => Ok(()),
             (_, Some(other)) if other.id != id => {
                 Err(DrillRefusal::Running { id: other.id, principal: other.principal.clone() })
@@ -60,7 +60,7 @@ impl State {
             {
                 Err(DrillRefusal::OtherTerm(term))
             }
-            _ if self.is_restore_open() => Err(DrillRefusal::RestoreOpen),
+            _ if self.may_be_outdated() => Err(DrillRefusal::RestoreOpen),
             _ if self.member_operations_pending().next().is_some() => {
                 Err(DrillRefusal::MembersChange)
             }
@@ -92,11 +92,11 @@ impl State {
         if let DrillStep::Transfer(term) | DrillStep::Isolate(term, _) = command.step {
             self.plan_election(term, ElectionCause::Drill);
         }
-        if self.drill.is_none() && self.level >= level::DRILL_RESULTS {
-            Arc::make_mut(&mut self.drill_log).start(id, principal, now.wall);
+        if self.cluster.drill.is_none() && self.level >= level::DRILL_RESULTS {
+            Arc::make_mut(&mut self.cluster.drill_log).start(id, principal, now.wall);
         }
         let new = Drill { id, principal: principal.cloned(), until, steps: 0 };
-        let drill = self.drill.get_or_insert(new);
+        let drill = self.cluster.drill.get_or_insert(new);
         drill.until = drill.until.max(until);
         drill.steps += 1;
         Ok((Response::Done, Vec::new()))
@@ -109,22 +109,22 @@ impl State {
         id: u32,
         outcome: DrillOutcome,
     ) -> (Response, Vec<Effect>) {
-        let ended = self.drill.take_if(|it| it.id == id);
+        let ended = self.cluster.drill.take_if(|it| it.id == id);
         if ended.is_some() {
-            Arc::make_mut(&mut self.drill_log).end(outcome, now.wall);
+            Arc::make_mut(&mut self.cluster.drill_log).end(outcome, now.wall);
         }
         let starter = ended.and_then(|it| it.principal);
         // Unless another drill runs, this includes canaries that restored masters have adopted.
-        let value = self.drill.is_some().then(|| id.to_string().into());
+        let value = self.cluster.drill.is_some().then(|| id.to_string().into());
         let scope = Scope::Labels(vec![Label { key: CANARY_LABEL.into(), value }]);
         let (response, mut effects) = self.start_purge(now, principal.or(starter.as_ref()), &scope);
         // After a failover, a framework would otherwise stay for minutes, whatever its own timeout.
         let canaries = self.frameworks().filter(|it| {
-            self.drill.is_none()
+            self.cluster.drill.is_none()
                 && it.info.name == CANARY_FRAMEWORK
                 && it.info.roles.iter().all(|role| role.as_str() == CANARY_FRAMEWORK)
                 && it.tasks.is_empty()
-                && self.service_of(&it.id).is_none()
+                && !self.is_service_framework(&it.id)
         });
         for id in canaries.map(|it| it.id.clone()).collect::<Vec<_>>() {
             effects.extend(self.remove_framework(now, &id, None).1);

@@ -69,19 +69,20 @@ impl State {
     /// Returns the history of elections.
     #[must_use]
     pub fn elections(&self) -> &ElectionLog {
-        &self.elections
+        &self.cluster.elections
     }
 
     /// Sets the cause of the election that ends `term`, unless that term is over.
     pub(crate) fn plan_election(&mut self, term: Term, cause: ElectionCause) {
-        if self.elections.recent.front().is_some_and(|it| it.term == term) {
-            Arc::make_mut(&mut self.elections).plan = Some((cause, self.clock + PLAN_LIFETIME));
+        if self.cluster.elections.recent.front().is_some_and(|it| it.term == term) {
+            Arc::make_mut(&mut self.cluster.elections).plan =
+                Some((cause, self.clock + PLAN_LIFETIME));
         }
     }
 
     /// Records the election of the leader that has just announced itself.
     pub(crate) fn record_election(&mut self) {
-        let previous = self.elections.recent.front();
+        let previous = self.cluster.elections.recent.front();
         let cause = previous.map_or(ElectionCause::First, |it| self.cause_of_end(it));
         self.list_leader(Some(cause));
     }
@@ -92,7 +93,7 @@ impl State {
     }
 
     fn cause_of_end(&self, ended: &ElectionRecord) -> ElectionCause {
-        if let Some((cause, until)) = self.elections.plan
+        if let Some((cause, until)) = self.cluster.elections.plan
             && cause != ElectionCause::Unplanned
             && self.clock <= until
         {
@@ -117,17 +118,17 @@ impl State {
         let Some(leader) = &self.leader else { return };
         let (term, at) = (leader.term, leader.elected_at);
         // A leader that briefly loses its quorum announces the same term again.
-        let is_listed = self.elections.recent.front().is_some_and(|it| it.term == term);
+        let is_listed = self.cluster.elections.recent.front().is_some_and(|it| it.term == term);
         if is_listed || self.level < level::DRILL_RESULTS {
             return;
         }
-        let log = Arc::make_mut(&mut self.elections);
+        let log = Arc::make_mut(&mut self.cluster.elections);
         log.recent.push_front(ElectionRecord { term, leader: leader.master_id, at, cause });
         log.recent.truncate(ELECTIONS_MAX);
         log.unplanned += u64::from(cause == Some(ElectionCause::Unplanned));
         log.plan = None;
         if cause == Some(ElectionCause::Drill) {
-            Arc::make_mut(&mut self.drill_log).count_election();
+            Arc::make_mut(&mut self.cluster.drill_log).count_election();
         }
     }
 }

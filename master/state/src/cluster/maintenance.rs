@@ -85,12 +85,12 @@ impl State {
     /// Returns the maintenance state.
     #[must_use]
     pub fn maintenance(&self) -> &Maintenance {
-        &self.maintenance
+        &self.cluster.maintenance
     }
     /// Returns the scheduled unavailability of an agent's machine, unless it is already down.
     #[must_use]
     pub fn unavailability(&self, agent: &AgentInfo) -> Option<Unavailability> {
-        let index = &self.maintenance.index;
+        let index = &self.cluster.maintenance.index;
         if index.is_empty() {
             return None;
         }
@@ -100,7 +100,7 @@ impl State {
     /// Returns an agent's machine if it is down.
     #[must_use]
     pub fn machine_down(&self, agent: &AgentInfo) -> Option<&MachineId> {
-        machine_ids(agent).find_map(|machine| self.maintenance.down.get(&machine))
+        machine_ids(agent).find_map(|machine| self.cluster.maintenance.down.get(&machine))
     }
     fn agents_matching(&self, predicate: impl Fn(&AgentInfo) -> bool) -> Vec<AgentId> {
         let matching = self.agents().filter(|agent| predicate(&agent.info));
@@ -127,7 +127,7 @@ impl State {
             }
             MaintenanceUpdate::Start(machines) => {
                 let draining: BTreeSet<&MachineId> =
-                    self.maintenance.draining().map(|(machine, _)| machine).collect();
+                    self.cluster.maintenance.draining().map(|(machine, _)| machine).collect();
                 match machines.iter().find(|machine| !draining.contains(machine)) {
                     Some(machine) => {
                         let machine = machine.clone();
@@ -155,11 +155,11 @@ impl State {
     ) -> Vec<Effect> {
         match update {
             MaintenanceUpdate::Schedule(windows) => {
-                let before = Arc::clone(&self.maintenance);
-                let maintenance = Arc::make_mut(&mut self.maintenance);
+                let before = Arc::clone(&self.cluster.maintenance);
+                let maintenance = Arc::make_mut(&mut self.cluster.maintenance);
                 maintenance.windows.clone_from(windows);
                 maintenance.reindex();
-                let old_and_new = before.machines().chain(self.maintenance.machines());
+                let old_and_new = before.machines().chain(self.cluster.maintenance.machines());
                 let old_and_new: BTreeSet<&MachineId> =
                     old_and_new.map(|(machine, _)| machine).collect();
                 let affected = self
@@ -167,7 +167,7 @@ impl State {
                 vec![Effect::Change(Change::MaintenanceScheduled(affected))]
             }
             MaintenanceUpdate::Start(machines) => {
-                let maintenance = Arc::make_mut(&mut self.maintenance);
+                let maintenance = Arc::make_mut(&mut self.cluster.maintenance);
                 maintenance.down.extend(machines.iter().cloned());
                 maintenance.reindex();
                 let started: BTreeSet<&MachineId> = machines.iter().collect();
@@ -176,7 +176,7 @@ impl State {
                 self.shut_down_agents(now, &gone)
             }
             MaintenanceUpdate::Stop(machines) => {
-                let maintenance = Arc::make_mut(&mut self.maintenance);
+                let maintenance = Arc::make_mut(&mut self.cluster.maintenance);
                 let stopped: BTreeSet<&MachineId> = machines.iter().collect();
                 maintenance.down.retain(|machine| !stopped.contains(machine));
                 for window in &mut maintenance.windows {

@@ -64,7 +64,7 @@ impl fmt::Display for MemberOperation {
 impl State {
     /// Returns pending and recently completed changes, oldest first.
     pub fn member_operations(&self) -> impl DoubleEndedIterator<Item = &MemberOperation> {
-        self.member_operations.values()
+        self.cluster.member_operations.values()
     }
 
     /// Returns the pending changes in execution order.
@@ -74,7 +74,7 @@ impl State {
 
     /// Looks up a change that is still retained.
     pub fn member_operation(&self, id: ChangeId) -> Option<&MemberOperation> {
-        self.member_operations.get(&id)
+        self.cluster.member_operations.get(&id)
     }
 
     pub(crate) fn begin_member_change(
@@ -89,9 +89,9 @@ impl State {
         }
         let is_queue_full =
             self.member_operations_pending().count() >= MEMBER_OPERATIONS_PENDING_MAX;
-        self.member_change_count += 1;
+        self.cluster.member_change_count += 1;
         let operation = MemberOperation {
-            id: ChangeId(self.member_change_count),
+            id: ChangeId(self.cluster.member_change_count),
             change: change.clone(),
             principal: principal.cloned(),
             accepted_by: self.leader.as_ref().map(|leader| (leader.master_id, leader.term)),
@@ -100,18 +100,19 @@ impl State {
             end: is_queue_full.then_some((now.wall, Err(MembershipError::InProgress))),
         };
         let oldest = self.member_operations().find(|it| it.end.is_some()).map(|it| it.id);
-        if let Some(id) = oldest.filter(|_| self.member_operations.size() >= MEMBER_OPERATIONS_MAX)
+        if let Some(id) =
+            oldest.filter(|_| self.cluster.member_operations.size() >= MEMBER_OPERATIONS_MAX)
         {
-            self.member_operations.remove_mut(&id);
+            self.cluster.member_operations.remove_mut(&id);
         }
         let change_id = operation.id;
-        self.member_operations.insert_mut(change_id, operation);
+        self.cluster.member_operations.insert_mut(change_id, operation);
         Response::MemberChangeAccepted { change_id }
     }
 
     /// Records the result of a change. The first result wins.
     pub(crate) fn end_member_change(&mut self, now: Moment, id: ChangeId, outcome: &Outcome) {
-        if let Some(operation) = self.member_operations.get_mut(&id) {
+        if let Some(operation) = self.cluster.member_operations.get_mut(&id) {
             operation.end.get_or_insert_with(|| (now.wall, outcome.clone()));
         }
     }

@@ -25,3 +25,35 @@ pub mod quota;
 pub mod rules;
 pub(crate) mod sums;
 pub mod weights;
+
+use std::sync::Arc;
+
+use agent_protocol::account::Accounts;
+use resources::cluster::quota::Quota;
+use resources::cluster::weight::Weight;
+use resources::containers::persistent::PersistentMap;
+use resources::types::role::Role;
+use resources::types::shared_str::SharedStr;
+
+use self::drill_log::DrillLog;
+use self::drills::Drill;
+use self::elections::ElectionLog;
+use self::maintenance::Maintenance;
+use self::members::{ChangeId, MemberOperation};
+use self::sums::KeptSums;
+
+/// The fields of the state that this folder owns.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Cluster {
+    pub(crate) quotas: PersistentMap<Role, Arc<Quota>>,
+    pub(crate) sums: KeptSums,
+    pub(crate) weights: PersistentMap<Role, Weight>,
+    pub(crate) maintenance: Arc<Maintenance>,
+    pub(crate) acls: Option<SharedStr>,
+    pub(crate) accounts: Arc<Accounts>,
+    pub(crate) member_operations: PersistentMap<ChangeId, MemberOperation>,
+    pub(crate) member_change_count: u64,
+    pub(crate) drill: Option<Drill>,
+    pub(crate) drill_log: Arc<DrillLog>,
+    pub(crate) elections: Arc<ElectionLog>,
+}

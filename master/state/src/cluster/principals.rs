@@ -17,7 +17,7 @@ impl State {
     /// Returns the principals.
     #[must_use]
     pub const fn accounts(&self) -> &Arc<Accounts> {
-        &self.accounts
+        &self.cluster.accounts
     }
 
     pub(super) fn check_principal(&self, update: &PrincipalUpdate) -> Result<(), Rejection> {
@@ -26,7 +26,7 @@ impl State {
     }
 
     fn principal_refusal(&self, update: &PrincipalUpdate) -> Option<PrincipalRefusal> {
-        let (PrincipalUpdate { name, action, .. }, accounts) = (update, &self.accounts);
+        let (PrincipalUpdate { name, action, .. }, accounts) = (update, &self.cluster.accounts);
         match (action, accounts.get(name)) {
             (PrincipalAction::Create(..), Some(_)) => Some(PrincipalRefusal::Exists),
             (PrincipalAction::Create(..), None) if accounts.current().count() >= ACCOUNTS_MAX => {
@@ -64,16 +64,17 @@ impl State {
         name: &Principal,
         new_owner: Option<&Principal>,
     ) -> Option<PrincipalRefusal> {
-        let mut owned = self.services_of(name);
+        let mut owned = self.owned_services(name);
         let Some(new_owner) = new_owner else {
-            let names: Vec<_> = owned.take(NAMED_MAX).map(|it| it.name().to_owned()).collect();
+            let names: Vec<_> = owned.take(NAMED_MAX).map(|(name, _)| name.to_owned()).collect();
             return (!names.is_empty()).then_some(PrincipalRefusal::OwnsServices(names));
         };
-        owned.find_map(|service| {
-            let role = &service.definition.role;
+        owned.find_map(|(service, role)| {
             let may_run = |it: &Account| it.rights == Rights::Admin || it.manages(role);
-            if new_owner == name || !self.accounts.by_name.get(new_owner).is_none_or(may_run) {
-                return Some(PrincipalRefusal::UnfitOwner(service.name().to_owned()));
+            if new_owner == name
+                || !self.cluster.accounts.by_name.get(new_owner).is_none_or(may_run)
+            {
+                return Some(PrincipalRefusal::UnfitOwner(service.to_owned()));
             }
             self.guarded_roles().contains(role).then(|| PrincipalRefusal::Guarded(role.clone()))
         })
@@ -81,7 +82,7 @@ impl State {
 
     /// Returns the accounts with a new version, so that the agents get the change.
     pub(crate) fn change_accounts(&mut self, now: Moment) -> &mut Accounts {
-        let accounts = Arc::make_mut(&mut self.accounts);
+        let accounts = Arc::make_mut(&mut self.cluster.accounts);
         accounts.version = now.wall.as_nanos().max(accounts.version.saturating_add(1));
         accounts
     }
@@ -111,16 +112,16 @@ impl State {
             Account { rights, digest, updated_at: now.wall, is_restored: false, more_roles };
         accounts.by_name.insert(name.clone(), account);
         let PrincipalAction::Delete { new_owner, caller, .. } = action else { return Vec::new() };
-        self.transfer_services(now, name, new_owner.as_ref().or(caller.as_ref()))
+        self.on_principal_deleted(now, name, new_owner.as_ref().or(caller.as_ref()))
     }
 
     pub(crate) fn mark_accounts_restored(&mut self) {
-        let accounts = Arc::make_mut(&mut self.accounts);
+        let accounts = Arc::make_mut(&mut self.cluster.accounts);
         accounts.is_restore_open = !accounts.by_name.is_empty();
         accounts.by_name.values_mut().for_each(|account| account.is_restored = true);
     }
 
     pub(crate) fn resume_accounts(&mut self) {
-        Arc::make_mut(&mut self.accounts).is_restore_open = false;
+        Arc::make_mut(&mut self.cluster.accounts).is_restore_open = false;
     }
 }

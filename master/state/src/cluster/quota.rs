@@ -41,11 +41,11 @@ impl State {
     /// Returns the quota of a role, if it has one.
     #[must_use]
     pub fn quota(&self, role: &Role) -> Option<&Quota> {
-        self.quotas.get(role).map(Arc::as_ref)
+        self.cluster.quotas.get(role).map(Arc::as_ref)
     }
     /// Returns all quotas, by role.
     pub fn quotas(&self) -> impl Iterator<Item = (&Role, &Quota)> {
-        self.quotas.iter().map(|(role, quota)| (role, quota.as_ref()))
+        self.cluster.quotas.iter().map(|(role, quota)| (role, quota.as_ref()))
     }
     /// Returns the consumption of each top-level role: all reservations for it and its subroles,
     /// plus their use of unreserved, non-revocable resources. From `level::HARDENING` on,
@@ -82,7 +82,9 @@ fn add(sum: &mut Scalars, resource: &Resource) {
 impl State {
     /// Returns whether quota restricts the reservations of this caller.
     pub(crate) fn has_team_quota(&self, principal: Option<&Principal>) -> bool {
-        self.level >= level::TEAMS && !self.quotas.is_empty() && self.accounts.is_team(principal)
+        self.level >= level::TEAMS
+            && !self.cluster.quotas.is_empty()
+            && self.cluster.accounts.is_team(principal)
     }
 
     /// Checks that operations keep a team within its limit, and take nothing that is guaranteed to
@@ -221,9 +223,9 @@ impl State {
     pub(super) fn set_quota(&mut self, update: &QuotaUpdate) -> Vec<Effect> {
         for QuotaConfig { role, quota } in &update.configs {
             if quota.is_empty() {
-                self.quotas.remove_mut(role);
+                self.cluster.quotas.remove_mut(role);
             } else {
-                self.quotas.insert_mut(role.clone(), Arc::new(quota.clone()));
+                self.cluster.quotas.insert_mut(role.clone(), Arc::new(quota.clone()));
             }
         }
         let roles: Vec<Role> = update.configs.iter().map(|config| config.role.clone()).collect();

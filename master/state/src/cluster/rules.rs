@@ -36,7 +36,7 @@ impl State {
             Rule::Weights(_) | Rule::Guard(_) => Ok(()),
             Rule::Maintenance(update) => self.check_maintenance(update),
             Rule::Principal(update) => self.check_principal(update),
-            Rule::Team(update) => self.check_team(update),
+            Rule::Team(update) => self.check_team_rule(update),
             Rule::Acls(update) => update.check_form(),
         }
     }
@@ -53,7 +53,7 @@ impl State {
             Rule::Weights(update) => self.set_weights(update),
             Rule::Maintenance(update) => self.set_maintenance(now, update),
             Rule::Principal(update) => self.set_principal(now, update),
-            Rule::Team(update) => self.set_team(now, update),
+            Rule::Team(update) => self.on_team_rule(now, update),
             Rule::Acls(update) => self.set_acls(update),
             Rule::Guard(update) => self.set_guard(update),
         };

@@ -166,9 +166,9 @@ impl Sums {
         if counts_absent != self.counts_absent {
             *self = Self { counts_absent, ..Self::default() };
         }
-        let agents = std::mem::replace(&mut self.agents, state.agents.clone());
+        let agents = std::mem::replace(&mut self.agents, state.agents.by_id.clone());
         let mut changes = Changes { counts_absent, ..Changes::default() };
-        for versions in state.agents.writes_since(&agents) {
+        for versions in state.agents.by_id.writes_since(&agents) {
             match versions {
                 (Some(old), Some(new)) if old.is_counted() == new.is_counted() => {
                     let [removed, added] = new.total.changes_since(&old.total);
@@ -186,9 +186,9 @@ impl Sums {
         for ((role, name), milli) in changes.consumed.into_iter().filter(|it| it.1 != 0) {
             self.consume(&top_level(role), name, milli);
         }
-        if !self.quotas.ptr_eq(&state.quotas) {
-            (self.quotas, self.owed) = (state.quotas.clone(), Amounts::default());
-            for (role, quota) in &state.quotas {
+        if !self.quotas.ptr_eq(&state.cluster.quotas) {
+            (self.quotas, self.owed) = (state.cluster.quotas.clone(), Amounts::default());
+            for (role, quota) in &state.cluster.quotas {
                 for (name, _) in quota.guarantees.iter() {
                     self.owed.add(name, self.unmet(role, name).milli().into());
                 }
@@ -212,13 +212,14 @@ impl Sums {
 impl State {
     /// Returns the exact sums. It scans the cluster only while that has no quota at all.
     pub(crate) fn current_sums(&self) -> Sums {
-        let mut sums = self.sums.0.as_deref().cloned().unwrap_or_default();
+        let mut sums = self.cluster.sums.0.as_deref().cloned().unwrap_or_default();
         sums.refresh(self);
         sums
     }
 
     /// Brings the sums up to date, so that lookups have nothing to catch up with.
     pub(crate) fn refresh_sums(&mut self) {
-        self.sums.0 = (!self.quotas.is_empty()).then(|| Arc::new(self.current_sums()));
+        self.cluster.sums.0 =
+            (!self.cluster.quotas.is_empty()).then(|| Arc::new(self.current_sums()));
     }
 }

@@ -12,16 +12,16 @@ impl State {
     /// Returns a role's weight, if one was set.
     #[must_use]
     pub fn weight(&self, role: &Role) -> Option<&Weight> {
-        self.weights.get(role)
+        self.cluster.weights.get(role)
     }
     /// Returns all weights that were set, by role.
     pub fn weights(&self) -> impl Iterator<Item = (&Role, &Weight)> {
-        self.weights.iter()
+        self.cluster.weights.iter()
     }
 
     pub(super) fn set_weights(&mut self, update: &WeightUpdate) -> Vec<Effect> {
         for (role, weight) in &update.weights {
-            self.weights.insert_mut(role.clone(), weight.clone());
+            self.cluster.weights.insert_mut(role.clone(), weight.clone());
         }
         let roles = update.weights.keys().cloned().collect();
         vec![Effect::Change(Change::WeightsUpdated(roles))]

@@ -1,7 +1,6 @@
 //! Decodes a snapshot. The bytes may come from a damaged disk, so every row is validated and
 //! nothing panics.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use resources::cluster::quota::QuotaConfig;
@@ -20,7 +19,6 @@ use crate::agents::gc::ForgottenAgent;
 use crate::agents::gone::GoneAgent;
 use crate::frameworks::tasks::{Executor, Stopping, StoppingTable};
 use crate::operations::OperationRecord;
-use crate::operations::idempotency::KeyTable;
 use crate::operations::transactions::TransactionRecord;
 use crate::reservations::ownership::Ownership;
 use crate::{LEVEL, State};
@@ -122,20 +120,20 @@ impl Reader {
             }
             Row::Move(job) => {
                 self.finish_agent()?;
-                self.state.moves.insert(*job);
+                self.state.addons.moves.insert(*job);
             }
             Row::Backup(row) => {
                 self.finish_agent()?;
-                self.state.moves.backups.add_row(row).ok_or(out_of_place)?;
+                self.state.addons.moves.backups.add_row(row).ok_or(out_of_place)?;
             }
             Row::Drain(job) => {
                 self.finish_agent()?;
-                self.state.moves.drains.insert_mut(job.checkpoint_id.clone(), job);
+                self.state.addons.moves.drains.insert_mut(job.checkpoint_id.clone(), job);
             }
             Row::Key(entry) => {
                 self.finish_agent()?;
-                self.state.keys.can_insert(&entry).then_some(()).ok_or(out_of_place)?;
-                self.state.keys.insert(*entry);
+                self.state.operations.keys.can_insert(&entry).then_some(()).ok_or(out_of_place)?;
+                self.state.operations.keys.insert(*entry);
             }
             row @ (Row::Framework(_)
             | Row::Task(_)
@@ -185,7 +183,7 @@ impl Reader {
     fn gone(&mut self, row: GoneRow) -> Result<(), SnapshotError> {
         self.finish_agent()?;
         self.finish_gone();
-        if self.state.gone.contains_key(&row.id) {
+        if self.state.agents.gone.contains_key(&row.id) {
             return Err(duplicate_agent(row.id));
         }
         self.gone = Some((row, Vec::new()));
@@ -199,8 +197,8 @@ impl Reader {
     ) -> Result<(), SnapshotError> {
         self.finish_agent()?;
         self.finish_gone();
-        if self.state.forgotten.contains_key(&id)
-            || self.state.forgotten_ids.contains_key(&forgotten.agent_id)
+        if self.state.agents.forgotten.contains_key(&id)
+            || self.state.agents.forgotten_ids.contains_key(&forgotten.agent_id)
         {
             return Err(duplicate_agent(forgotten.agent_id));
         }
@@ -213,22 +211,24 @@ impl Reader {
         match row {
             Row::Quota(row) => {
                 let QuotaConfig { role, quota } = *row;
-                self.state.quotas.insert_mut(role, Arc::new(quota));
+                self.state.cluster.quotas.insert_mut(role, Arc::new(quota));
             }
-            Row::Weight { role, weight } => self.state.weights.insert_mut(role, weight),
+            Row::Weight { role, weight } => self.state.cluster.weights.insert_mut(role, weight),
             Row::Maintenance(mut maintenance) => {
                 maintenance.reindex();
-                self.state.maintenance = Arc::new(*maintenance);
+                self.state.cluster.maintenance = Arc::new(*maintenance);
             }
-            Row::Accounts(accounts) => self.state.accounts = accounts.into(),
-            Row::Acls(text) => self.state.acls = Some(text),
-            Row::Service(it) => self.state.services.insert_mut(it.name().to_owned(), it.into()),
-            Row::Events(log) => self.state.events.insert_mut(log.service.clone(), log),
-            Row::Secret(secret) => self.state.secrets.push(*secret),
-            Row::Guarded(role) => self.state.guarded_roles.insert(role),
-            Row::Token(token) => self.state.tokens.insert_mut(token.id.clone(), *token),
-            Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
-            Row::MemberOperation(it) => self.state.member_operations.insert_mut(it.id, *it),
+            Row::Accounts(accounts) => self.state.cluster.accounts = accounts.into(),
+            Row::Acls(text) => self.state.cluster.acls = Some(text),
+            Row::Service(it) => {
+                self.state.addons.services.insert_mut(it.name().to_owned(), it.into())
+            }
+            Row::Events(log) => self.state.addons.events.insert_mut(log.service.clone(), log),
+            Row::Secret(secret) => self.state.addons.secrets.push(*secret),
+            Row::Guarded(role) => self.state.reservations.guarded_roles.insert(role),
+            Row::Token(token) => self.state.agents.tokens.insert_mut(token.id.clone(), *token),
+            Row::Purge(purge) => self.state.reservations.purges.insert_mut(purge.id, *purge),
+            Row::MemberOperation(it) => self.state.cluster.member_operations.insert_mut(it.id, *it),
             Row::Head(_)
             | Row::Agent(_)
             | Row::Confirmed { .. }
@@ -259,41 +259,36 @@ impl Reader {
         if head.version > VERSION || head.level > LEVEL {
             return Err(SnapshotError::TooNew { version: head.version, level: head.level });
         }
-        let mut keys = KeyTable::default();
-        keys.set_next_number(head.keys_next);
-        self.state = State {
-            keys,
-            level: head.level,
-            restore: head.restore,
-            drill: head.drill,
-            drill_log: head.drill_log,
-            elections: head.elections,
-            cluster_id: head.cluster_id,
-            incarnation: head.incarnation,
-            is_restored: head.is_restored,
-            clock: head.clock,
-            leader: head.leader,
-            masters: head.masters,
-            next_agent_number: head.agents_made,
-            settled_next: head.settled_next,
-            next_framework_number: head.frameworks_made,
-            member_change_count: head.member_changes_made,
-            declarations: head.declarations,
-            alarms: VecDeque::new(),
-            ..State::default()
-        };
+        let state = &mut self.state;
+        state.level = head.level;
+        state.cluster_id = head.cluster_id;
+        state.incarnation = head.incarnation;
+        state.is_restored = head.is_restored;
+        state.clock = head.clock;
+        state.leader = head.leader;
+        state.masters = head.masters;
+        state.declarations = head.declarations;
+        state.addons.restore = head.restore;
+        state.agents.next_number = head.agents_made;
+        state.cluster.drill = head.drill;
+        state.cluster.drill_log = head.drill_log;
+        state.cluster.elections = head.elections;
+        state.cluster.member_change_count = head.member_changes_made;
+        state.frameworks.next_number = head.frameworks_made;
+        state.operations.settled_next = head.settled_next;
+        state.operations.keys.set_next_number(head.keys_next);
         Ok(())
     }
 
     /// Adds a settled operation. Returns `None` if its number is already taken.
     fn read_settled(&mut self, number: u64, record: Arc<OperationRecord>) -> Option<()> {
-        if self.state.settled.contains_key(&number) {
+        if self.state.operations.settled.contains_key(&number) {
             return None;
         }
         let id = record.operation_id.clone();
-        self.state.settled.insert(number, id.clone());
-        if self.state.operations.get(&id).is_none() {
-            self.state.operations.insert(id, record);
+        self.state.operations.settled.insert(number, id.clone());
+        if self.state.operations.by_id.get(&id).is_none() {
+            self.state.operations.by_id.insert(id, record);
         }
         Some(())
     }
@@ -302,24 +297,28 @@ impl Reader {
         // Recount instead of trusting the row: the count must match the operations present.
         let is_known = |id: &&OperationId| self.state.operation(id).is_some();
         record.remembered = record.operation_ids.iter().filter(is_known).count() as u64;
-        self.state.transactions.insert_mut(record.transaction_id.clone(), Arc::new(record));
+        self.state
+            .operations
+            .transactions
+            .insert_mut(record.transaction_id.clone(), Arc::new(record));
     }
 
     fn finish_agent(&mut self) -> Result<(), SnapshotError> {
         let Some(open) = self.current_agent.take() else { return Ok(()) };
         let mut agent = open.build()?;
         self.state.share_declared(&mut agent);
-        let State { agents, agents_by_checkpoint, .. } = &self.state;
-        if agents.contains_key(&agent.id) || agents_by_checkpoint.contains_key(&agent.checkpoint_id)
+        let agents = &self.state.agents;
+        if agents.by_id.contains_key(&agent.id)
+            || agents.by_checkpoint.contains_key(&agent.checkpoint_id)
         {
             return Err(duplicate_agent(agent.id));
         }
         for record in agent.pending.values().filter(|record| !record.is_launch()) {
-            self.state.operations.insert(record.operation_id.clone(), Arc::clone(record));
+            self.state.operations.by_id.insert(record.operation_id.clone(), Arc::clone(record));
         }
         let (id, checkpoint_id) = (agent.id.clone(), agent.checkpoint_id.clone());
-        self.state.agents_by_checkpoint.insert(checkpoint_id, id.clone());
-        self.state.agents.insert(id, Arc::new(agent));
+        self.state.agents.by_checkpoint.insert(checkpoint_id, id.clone());
+        self.state.agents.by_id.insert(id, Arc::new(agent));
         Ok(())
     }
 }
@@ -329,7 +328,8 @@ impl Reader {
     fn finish_gone(&mut self) {
         let Some((row, resources)) = self.gone.take() else { return };
         let GoneRow { id, checkpoint_id, info, at } = row;
-        let (number, resources) = (self.state.gone.size() as u64, Resources::from(resources));
+        let (number, resources) =
+            (self.state.agents.gone.size() as u64, Resources::from(resources));
         self.state.insert_gone(GoneAgent {
             number,
             agent_id: id,

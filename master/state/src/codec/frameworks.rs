@@ -43,9 +43,9 @@ pub(super) struct FrameworkRow {
 
 /// Returns the rows of all frameworks and tombstones.
 pub(super) fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
-    let live = state.frameworks.values().map(|framework| (None, framework));
-    let removed = state.completed_frameworks.iter().map(|(number, of)| (Some(*number), of));
-    let tombstones = state.tombstones.iter();
+    let live = state.frameworks.by_id.values().map(|framework| (None, framework));
+    let removed = state.frameworks.completed.iter().map(|(number, of)| (Some(*number), of));
+    let tombstones = state.frameworks.tombstones.iter();
     live.chain(removed)
         .flat_map(|(number, framework)| framework_rows(state, number, framework))
         .chain(tombstones.map(|(id, number)| Row::Tombstone { id: id.clone(), number: *number }))
@@ -102,7 +102,7 @@ impl FrameworkReader {
             }
             Row::Tombstone { id, number } => {
                 self.finish_framework(state)?;
-                state.tombstones.insert_mut(id, number);
+                state.frameworks.tombstones.insert_mut(id, number);
             }
             Row::Task(task) => match &mut self.current {
                 Some((None, framework)) => read_task(state, framework, *task)?,
@@ -118,7 +118,7 @@ impl FrameworkReader {
                 let Some((_, framework)) = &self.current else { return Ok(false) };
                 let id = record.operation_id.clone();
                 self.unacknowledged.push((framework.id.clone(), id.clone()));
-                state.operations.insert(id, Arc::new(*record));
+                state.operations.by_id.insert(id, Arc::new(*record));
             }
             Row::Head(_)
             | Row::Agent(_)
@@ -158,15 +158,15 @@ impl FrameworkReader {
         let Some((number, framework)) = self.current.take() else { return Ok(()) };
         let (framework_id, reason) = (framework.id.clone(), "duplicate framework".to_owned());
         let is_known = match number {
-            None => state.frameworks.contains_key(&framework.id),
-            Some(number) => state.completed_frameworks.contains_key(&number),
+            None => state.frameworks.by_id.contains_key(&framework.id),
+            Some(number) => state.frameworks.completed.contains_key(&number),
         };
         if is_known {
             return Err(SnapshotError::FrameworkInconsistent { framework_id, reason });
         }
         match number {
-            None => state.frameworks.insert_mut(framework.id.clone(), Arc::new(framework)),
-            Some(number) => state.completed_frameworks.insert_mut(number, Arc::new(framework)),
+            None => state.frameworks.by_id.insert_mut(framework.id.clone(), Arc::new(framework)),
+            Some(number) => state.frameworks.completed.insert_mut(number, Arc::new(framework)),
         }
         Ok(())
     }
@@ -180,7 +180,7 @@ impl FrameworkReader {
             .collect();
         for (agent_id, name) in executors {
             let framework_id = name.framework_id;
-            let Some(framework) = state.frameworks.get_mut(&framework_id) else {
+            let Some(framework) = state.frameworks.by_id.get_mut(&framework_id) else {
                 let reason = format!("unknown, but has an executor on agent {agent_id}");
                 return Err(SnapshotError::FrameworkInconsistent { framework_id, reason });
             };
@@ -188,6 +188,7 @@ impl FrameworkReader {
         }
         let named: Vec<_> = state
             .operations
+            .by_id
             .values()
             .filter(|record| !record.is_acknowledged)
             .filter_map(|record| {
@@ -196,7 +197,7 @@ impl FrameworkReader {
             })
             .collect();
         for (framework_id, (framework_operation_id, id)) in named {
-            if let Some(framework) = state.frameworks.get_mut(&framework_id) {
+            if let Some(framework) = state.frameworks.by_id.get_mut(&framework_id) {
                 Arc::make_mut(framework).operations.insert_mut(framework_operation_id, id);
             }
         }

@@ -52,6 +52,13 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::addons::events::EventLog;
+use super::addons::jobs::Move;
+use super::addons::jobs::backups::BackupRow;
+use super::addons::jobs::drains::DrainJob;
+use super::addons::restore::RestorePhase;
+use super::addons::services::Service;
+use super::addons::services::secrets::Secret;
 use super::agents::activation::Activation;
 use super::agents::gc::ForgottenAgent;
 use super::agents::gone::GoneAgent;
@@ -64,19 +71,12 @@ use super::cluster::drills::Drill;
 use super::cluster::elections::ElectionLog;
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
-use super::events::EventLog;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
-use super::jobs::Move;
-use super::jobs::backups::BackupRow;
-use super::jobs::drains::DrainJob;
 use super::operations::OperationRecord;
 use super::operations::idempotency::KeyEntry;
 use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
-use super::restore::RestorePhase;
-use super::services::Service;
-use super::services::secrets::Secret;
 use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 
 pub use self::decode::from_chunks;
@@ -348,26 +348,26 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         cluster_id: state.cluster_id.clone(),
         incarnation: state.incarnation,
         is_restored: state.is_restored,
-        restore: state.restore,
-        drill: state.drill.clone(),
+        restore: state.addons.restore,
+        drill: state.cluster.drill.clone(),
         clock: state.clock,
         leader: state.leader.clone(),
         masters: state.masters.clone(),
-        agents_made: state.next_agent_number,
-        settled_next: state.settled_next,
-        keys_next: state.keys.next_number(),
-        frameworks_made: state.next_framework_number,
-        member_changes_made: state.member_change_count,
+        agents_made: state.agents.next_number,
+        settled_next: state.operations.settled_next,
+        keys_next: state.operations.keys.next_number(),
+        frameworks_made: state.frameworks.next_number,
+        member_changes_made: state.cluster.member_change_count,
         declarations: state.declarations,
-        drill_log: Arc::clone(&state.drill_log),
-        elections: Arc::clone(&state.elections),
+        drill_log: Arc::clone(&state.cluster.drill_log),
+        elections: Arc::clone(&state.cluster.elections),
     };
-    let settled = state.settled.iter().filter_map(|(number, id)| {
-        let record = Arc::clone(state.operations.get(id)?);
+    let settled = state.operations.settled.iter().filter_map(|(number, id)| {
+        let record = Arc::clone(state.operations.by_id.get(id)?);
         Some(Row::Settled { number: *number, record })
     });
     let transactions = state.transactions().map(|t| Row::Transaction(Box::new(t.clone())));
-    let keys = state.keys.iter().map(|entry| Row::Key(Box::new(entry.clone())));
+    let keys = state.operations.keys.iter().map(|entry| Row::Key(Box::new(entry.clone())));
     let quotas = state.quotas().map(|(role, quota)| {
         Row::Quota(Box::new(QuotaConfig { role: role.clone(), quota: quota.clone() }))
     });
@@ -386,21 +386,21 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(transactions)
         .chain(keys)
         .chain(state.moves().map(|job| Row::Move(Box::new(job.clone()))))
-        .chain(state.moves.drains.values().cloned().map(Row::Drain))
-        .chain(state.moves.backups.rows().map(Row::Backup))
+        .chain(state.addons.moves.drains.values().cloned().map(Row::Drain))
+        .chain(state.addons.moves.backups.rows().map(Row::Backup))
         .chain(frameworks::rows(state))
         .chain(quotas)
         .chain(weights)
         .chain(maintenance)
-        .chain(state.acls.clone().map(Row::Acls))
+        .chain(state.cluster.acls.clone().map(Row::Acls))
         .chain(
-            (state.accounts.version > 0)
-                .then(|| Row::Accounts(Accounts::clone(&state.accounts).into())),
+            (state.cluster.accounts.version > 0)
+                .then(|| Row::Accounts(Accounts::clone(&state.cluster.accounts).into())),
         )
-        .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
+        .chain(state.reservations.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
-        .chain(state.events.values().cloned().map(Row::Events))
-        .chain(state.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))
+        .chain(state.addons.events.values().cloned().map(Row::Events))
+        .chain(state.addons.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))
         .chain(state.tokens().map(|token| Row::Token(Box::new(token.clone()))))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))

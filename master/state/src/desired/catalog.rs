@@ -12,7 +12,7 @@ use resources::resource::value::Scalar;
 use resources::types::id::AgentId;
 
 use super::{ItemKind, ItemName};
-use crate::jobs::room::Room;
+use crate::addons::jobs::room::Room;
 use crate::{Agent, AgentStatus, State};
 
 /// Finds items by name, and agents by name or free amount. `None` only starts a range.
@@ -79,8 +79,8 @@ fn set<T: Ord>(entries: &mut BTreeSet<T>, entry: T, is_present: bool) {
 impl Catalog {
     /// Catches up with any version of the state, at a cost that follows the differences.
     pub(super) fn refresh(&mut self, state: &State) {
-        let earlier = std::mem::replace(&mut self.version, state.agents.clone());
-        for (old, new) in state.agents.writes_since(&earlier) {
+        let earlier = std::mem::replace(&mut self.version, state.agents.by_id.clone());
+        for (old, new) in state.agents.by_id.writes_since(&earlier) {
             let [removed, added] = match (old, new) {
                 (Some(old), Some(new)) => new.total.changes_since(&old.total),
                 _ => [old, new].map(|it| it.into_iter().flat_map(|it| it.total.iter()).collect()),

@@ -14,11 +14,11 @@ use super::steps::{Steps, amount, differences, sum};
 use super::{
     Catalog, Declaration, Item, ItemChange, ItemKind, ItemName, ItemReport, Obstacle, Refusal,
 };
+use crate::addons::services::definition::Placement;
+use crate::addons::services::holdings::service_label;
 use crate::command::Rejection;
 use crate::operations::transactions::placeholder_id;
 use crate::reservations::safeguards::{Safeguard, volume_name};
-use crate::services::definition::Placement;
-use crate::services::holdings::service_label;
 use crate::values::{Member, SafeguardAction, TransactionId, name};
 use crate::{Agent, Moment, State};
 

@@ -14,8 +14,8 @@ use resources::types::id::{Principal, VolumeId};
 use super::catalog::labelled;
 use super::{Amounts, Item, ItemKind, Refusal};
 use crate::Agent;
-use crate::jobs::room::{Room, Want};
-use crate::services::definition::Volume;
+use crate::addons::jobs::room::{Room, Want};
+use crate::addons::services::definition::Volume;
 
 /// Operations, and the item's resources after them.
 #[derive(Default)]

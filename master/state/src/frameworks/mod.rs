@@ -30,7 +30,20 @@ use serde::{Deserialize, Serialize};
 use self::tasks::Task;
 use super::command::rejection::{FrameworkRefusal, RegistrationRefusal, Rejection};
 use super::command::{Absence, Change, Effect, Response, Subscription, limits};
+use super::table::Table;
 use super::{Moment, State};
+
+/// The fields of the state that this folder owns.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Frameworks {
+    pub(crate) by_id: Table<FrameworkId, Framework>,
+    pub(crate) next_number: u64,
+    /// Removed frameworks with their removal numbers. A tombstone is permanent unless this
+    /// cluster's counter issued the id; see `State::was_issued`.
+    pub(crate) tombstones: PersistentMap<FrameworkId, u64>,
+    /// The most recently removed frameworks, by removal number.
+    pub(crate) completed: PersistentMap<u64, Arc<Framework>>,
+}
 
 /// A framework known to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -178,7 +191,7 @@ impl State {
             let is_removed = self.is_framework_removed(id);
             if is_removed { FrameworkRefusal::Removed } else { FrameworkRefusal::Unknown }
         };
-        self.frameworks.get(id).ok_or_else(|| refused(id, refusal()))
+        self.frameworks.by_id.get(id).ok_or_else(|| refused(id, refusal()))
     }
 
     pub(super) fn subscribe(
@@ -194,7 +207,7 @@ impl State {
         if self.is_framework_removed(id) {
             return Err(refused(id, FrameworkRefusal::Removed));
         }
-        let Some(known) = self.frameworks.get_mut(id) else {
+        let Some(known) = self.frameworks.by_id.get_mut(id) else {
             // Mesos masters do not persist frameworks, so clients expect an unknown id to be
             // accepted.
             return Ok(self.admit_framework(now, id.clone(), subscription));
@@ -230,7 +243,7 @@ impl State {
     ) -> (Response, Vec<Effect>) {
         let framework = Framework::new(id.clone(), subscription, now.wall);
         let epoch = framework.epoch;
-        self.frameworks.insert_mut(id.clone(), Arc::new(framework));
+        self.frameworks.by_id.insert_mut(id.clone(), Arc::new(framework));
         let change = Effect::Change(Change::FrameworkSubscribed(id.clone()));
         (Response::Subscribed { framework_id: id, epoch }, vec![change])
     }
@@ -242,11 +255,13 @@ impl State {
         let cluster_id =
             cluster_id.ok_or(Rejection::Registration(RegistrationRefusal::NoCluster))?;
         loop {
-            let number = self.next_framework_number;
-            self.next_framework_number += 1;
+            let number = self.frameworks.next_number;
+            self.frameworks.next_number += 1;
             let id = FrameworkId::parse(format!("{cluster_id}-{number:04}"))
                 .expect("a cluster id is short, and the rest are digits");
-            if !self.frameworks.contains_key(&id) && !self.tombstones.contains_key(&id) {
+            if !self.frameworks.by_id.contains_key(&id)
+                && !self.frameworks.tombstones.contains_key(&id)
+            {
                 return Ok(id);
             }
         }
@@ -269,7 +284,7 @@ impl State {
             return Err(refused(id, FrameworkRefusal::CheckpointChanged));
         }
         let is_changed = **known != *info;
-        let framework = Arc::make_mut(self.frameworks.get_mut(id).expect("looked up above"));
+        let framework = Arc::make_mut(self.frameworks.by_id.get_mut(id).expect("looked up above"));
         framework.update(subscription, info.clone());
         let mut effects = vec![Effect::Change(Change::FrameworkUpdated(id.clone()))];
         if is_changed {
@@ -286,7 +301,7 @@ impl State {
         if self.known_framework(id)?.suppressed == *suppressed {
             return Ok((Response::Done, Vec::new()));
         }
-        let framework = self.frameworks.get_mut(id).expect("looked up above");
+        let framework = self.frameworks.by_id.get_mut(id).expect("looked up above");
         Arc::make_mut(framework).suppressed.clone_from(suppressed);
         let change = Effect::Change(Change::FrameworkUpdated(id.clone()));
         Ok((Response::Done, vec![change]))
@@ -302,7 +317,7 @@ impl State {
     ) -> (Response, Vec<Effect>) {
         let mut effects = Vec::new();
         for (id, epoch) in frameworks {
-            let Some(known) = self.frameworks.get_mut(id) else { continue };
+            let Some(known) = self.frameworks.by_id.get_mut(id) else { continue };
             if known.epoch != *epoch || !known.is_subscribed() {
                 continue;
             }

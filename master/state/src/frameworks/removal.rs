@@ -33,9 +33,9 @@ impl State {
     }
 
     pub(super) fn discard_framework(&mut self, now: Moment, id: &FrameworkId) -> Vec<Effect> {
-        let Some(framework) = self.frameworks.get(id).cloned() else { return Vec::new() };
-        let number = self.completed_frameworks.last().map_or(0, |(last, _)| last + 1);
-        self.tombstones.insert_mut(id.clone(), number);
+        let Some(framework) = self.frameworks.by_id.get(id).cloned() else { return Vec::new() };
+        let number = self.frameworks.completed.last().map_or(0, |(last, _)| last + 1);
+        self.frameworks.tombstones.insert_mut(id.clone(), number);
         let mut effects = Vec::new();
         for agent_id in framework.agents.keys() {
             let processes = self.processes_on(agent_id, |owner| owner == id);
@@ -47,7 +47,7 @@ impl State {
             effects.extend(shutdown.map(|it| Effect::Instruct(agent_id.clone(), Box::new(it))));
             effects.push(Effect::CapacityChanged(agent_id.clone()));
         }
-        self.frameworks.remove_mut(id);
+        self.frameworks.by_id.remove_mut(id);
         for framework_operation_id in framework.operations.keys() {
             self.orphan_operation(&framework, framework_operation_id);
         }
@@ -55,13 +55,13 @@ impl State {
         effects.extend(framework.end_tasks(now, self.level));
         framework.removed_at = Some(now.wall);
         effects.push(Effect::Change(Change::FrameworkRemoved(id.clone())));
-        self.completed_frameworks.insert_mut(number, Arc::new(framework));
-        while self.completed_frameworks.size() > limits::COMPLETED_FRAMEWORKS_MAX {
-            let Some((oldest, framework)) = self.completed_frameworks.first() else { break };
+        self.frameworks.completed.insert_mut(number, Arc::new(framework));
+        while self.frameworks.completed.size() > limits::COMPLETED_FRAMEWORKS_MAX {
+            let Some((oldest, framework)) = self.frameworks.completed.first() else { break };
             let (oldest, id) = (*oldest, framework.id.clone());
-            self.completed_frameworks.remove_mut(&oldest);
+            self.frameworks.completed.remove_mut(&oldest);
             if self.level >= level::HARDENING && self.was_issued(&id) {
-                self.tombstones.remove_mut(&id);
+                self.frameworks.tombstones.remove_mut(&id);
             }
         }
         effects
@@ -75,7 +75,7 @@ impl State {
                 id.as_str().strip_prefix(self.cluster_id()?.as_str())?.strip_prefix('-')?;
             digits.parse::<u64>().ok().filter(|number| format!("{number:04}") == digits)
         };
-        number().is_some_and(|number| number < self.next_framework_number)
+        number().is_some_and(|number| number < self.frameworks.next_number)
     }
 }
 

@@ -69,7 +69,7 @@ impl Agent {
             Operation::Destroy { volumes } => {
                 let volumes = self.stored_volumes(volumes)?;
                 self.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
-                self.check_deletable(&volumes)?;
+                self.check_destroy_allowed(&volumes)?;
                 self.check_unused(&volumes)?;
                 Operation::Destroy { volumes }
             }
@@ -96,7 +96,7 @@ impl Agent {
     fn check_resizable(&self, volume: &Resource) -> Result<(), Rejection> {
         let volumes = std::slice::from_ref(volume);
         self.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
-        self.check_not_moving(volumes)?;
+        self.check_resize_allowed(volumes)?;
         if self.has_unknown_processes() { self.check_unused(volumes) } else { Ok(()) }
     }
 
@@ -352,7 +352,7 @@ impl State {
     /// Looks up an agent, or returns `Rejection::UnknownAgent`.
     pub(crate) fn known_agent(&self, agent_id: &AgentId) -> Result<&Arc<Agent>, Rejection> {
         let unknown = || Rejection::UnknownAgent { agent_id: agent_id.clone() };
-        self.agents.get(agent_id).ok_or_else(unknown)
+        self.agents.by_id.get(agent_id).ok_or_else(unknown)
     }
 
     /// Checks that every listed agent has the resource version that the caller expects.

@@ -85,10 +85,10 @@ impl State {
 
     /// Inserts or replaces an operation's record.
     fn store_record(&mut self, record: &Arc<OperationRecord>) {
-        match self.operations.get_mut(&record.operation_id) {
+        match self.operations.by_id.get_mut(&record.operation_id) {
             Some(stored) if Arc::ptr_eq(stored, record) => {}
             Some(stored) => stored.clone_from(record),
-            None => self.operations.insert(record.operation_id.clone(), Arc::clone(record)),
+            None => self.operations.by_id.insert(record.operation_id.clone(), Arc::clone(record)),
         }
     }
 
@@ -98,7 +98,7 @@ impl State {
         framework_id: &FrameworkId,
         framework_operation_id: &OperationId,
     ) {
-        if let Some(framework) = self.frameworks.get_mut(framework_id) {
+        if let Some(framework) = self.frameworks.by_id.get_mut(framework_id) {
             Arc::make_mut(framework).operations.remove_mut(framework_operation_id);
         }
     }
@@ -117,14 +117,14 @@ impl State {
 
     /// Makes a settled operation evictable, and evicts the oldest beyond the limit.
     fn make_evictable(&mut self, id: OperationId) {
-        self.settled.insert(self.settled_next, id);
-        self.settled_next += 1;
-        while self.settled.len() > limits::SETTLED_OPERATIONS_MAX {
-            let (number, id) = self.settled.first().expect("longer than the limit");
+        self.operations.settled.insert(self.operations.settled_next, id);
+        self.operations.settled_next += 1;
+        while self.operations.settled.len() > limits::SETTLED_OPERATIONS_MAX {
+            let (number, id) = self.operations.settled.first().expect("longer than the limit");
             let (number, id) = (*number, id.clone());
-            self.settled.remove(&number);
-            if let Some(record) = self.operations.get(&id).cloned() {
-                self.operations.remove(&id);
+            self.operations.settled.remove(&number);
+            if let Some(record) = self.operations.by_id.get(&id).cloned() {
+                self.operations.by_id.remove(&id);
                 self.evict_member(&record);
             }
         }
@@ -160,7 +160,7 @@ impl State {
     }
 
     fn mark_acknowledged(&mut self, id: &OperationId) {
-        let Some(record) = self.operations.get_mut(id) else { return };
+        let Some(record) = self.operations.by_id.get_mut(id) else { return };
         Arc::make_mut(record).is_acknowledged = true;
         let record = Arc::clone(record);
         // Keep the agent's pending order identical to the record.

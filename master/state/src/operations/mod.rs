@@ -17,10 +17,14 @@ pub mod transactions;
 
 use std::sync::Arc;
 
+use resources::containers::persistent::PersistentMap;
+use resources::containers::trie::Trie;
 use resources::operation::Operation;
 use resources::operation::conversion::ConversionError;
 use resources::types::id::{AgentId, OperationId, Principal};
 
+use self::idempotency::KeyTable;
+use self::transactions::{TransactionId, TransactionRecord};
 use super::agents::Agent;
 use super::command::rejection::Rejection;
 use super::command::{Effect, Response, level};
@@ -29,6 +33,19 @@ pub use crate::command::records::OperationRecord;
 pub(crate) use crate::command::records::OrderContext;
 pub use crate::values::describe;
 pub use crate::values::{OperationState, name};
+
+/// The fields of the state that this folder owns.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Operations {
+    /// Pending and recently settled operations.
+    pub(crate) by_id: Trie<OperationId, Arc<OperationRecord>>,
+    /// Settled operations, oldest first.
+    pub(crate) settled: Trie<u64, OperationId>,
+    pub(crate) settled_next: u64,
+    /// Transactions that still have an operation in `by_id`.
+    pub(crate) transactions: PersistentMap<TransactionId, Arc<TransactionRecord>>,
+    pub(crate) keys: KeyTable,
+}
 
 impl Agent {
     /// Checks an operation and issues it as an order. A rejection leaves the agent unchanged.
@@ -107,9 +124,10 @@ impl State {
         operation: &Operation,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         self.check_team_quota(principal, [operation])?;
-        let is_taken = self.operations.contains_key(operation_id);
+        let is_taken = self.operations.by_id.contains_key(operation_id);
         let agent = self
             .agents
+            .by_id
             .get_mut(agent_id)
             .ok_or_else(|| Rejection::UnknownAgent { agent_id: agent_id.clone() })?;
         if is_taken {
@@ -126,7 +144,7 @@ impl State {
         let resource_version = agent.resource_version;
         let record = accepted.map_err(|rejection| self.with_blocking_tasks(rejection))?;
         let order = Effect::Order(Arc::clone(&record));
-        self.operations.insert(operation_id.clone(), record);
+        self.operations.by_id.insert(operation_id.clone(), record);
         let response = Response::Accepted {
             operation_id: operation_id.clone(),
             agent_id: agent_id.clone(),

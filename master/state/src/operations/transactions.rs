@@ -184,7 +184,7 @@ impl State {
         members: &[Member],
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         check_size(members.len())?;
-        if self.transactions.contains_key(transaction_id) {
+        if self.operations.transactions.contains_key(transaction_id) {
             let operation_id = transaction_id.0.clone();
             return Err(Rejection::DuplicateOperation { operation_id });
         }
@@ -211,12 +211,12 @@ impl State {
         let changed = agents.keys().cloned().map(Effect::CapacityChanged);
         let effects = orders.chain(changed).collect();
         for (agent_id, agent) in agents {
-            self.agents.insert(agent_id, agent);
+            self.agents.by_id.insert(agent_id, agent);
         }
         let operation_ids: Vec<OperationId> =
             records.iter().map(|record| record.operation_id.clone()).collect();
         for record in records {
-            self.operations.insert(record.operation_id.clone(), record);
+            self.operations.by_id.insert(record.operation_id.clone(), record);
         }
         let count = operation_ids.len() as u64;
         let record = TransactionRecord {
@@ -230,7 +230,7 @@ impl State {
             failed: Vec::new(),
             remembered: count,
         };
-        self.transactions.insert_mut(transaction_id.clone(), Arc::new(record));
+        self.operations.transactions.insert_mut(transaction_id.clone(), Arc::new(record));
         let transaction_id = transaction_id.clone();
         Ok((Response::Transacted { transaction_id, operation_ids, versions }, effects))
     }
@@ -238,7 +238,7 @@ impl State {
     /// Updates a transaction when one of its operations settles.
     pub(super) fn settle_member(&mut self, record: &OperationRecord) -> Option<Effect> {
         let transaction_id = record.transaction_id.as_ref()?;
-        let transaction = Arc::make_mut(self.transactions.get_mut(transaction_id)?);
+        let transaction = Arc::make_mut(self.operations.transactions.get_mut(transaction_id)?);
         let before = transaction.state();
         transaction.pending = transaction.pending.saturating_sub(1);
         if record.state != OperationState::Finished {
@@ -255,11 +255,13 @@ impl State {
     /// Counts an evicted operation, and evicts the transaction with its last one.
     pub(super) fn evict_member(&mut self, record: &OperationRecord) {
         let Some(transaction_id) = &record.transaction_id else { return };
-        let Some(transaction) = self.transactions.get_mut(transaction_id) else { return };
+        let Some(transaction) = self.operations.transactions.get_mut(transaction_id) else {
+            return;
+        };
         let transaction = Arc::make_mut(transaction);
         transaction.remembered = transaction.remembered.saturating_sub(1);
         if transaction.remembered == 0 {
-            self.transactions.remove_mut(transaction_id);
+            self.operations.transactions.remove_mut(transaction_id);
         }
     }
 }

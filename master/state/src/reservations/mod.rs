@@ -12,11 +12,21 @@ pub mod owner_guard;
 pub mod ownership;
 pub mod safeguards;
 
+use resources::containers::persistent::PersistentMap;
 use resources::resource::stable_id::{ReservationId, reservation_id};
 use resources::resource::stack::Stack;
 use resources::set::Resources;
 
+use self::owner_guard::GuardedRoles;
+use self::ownership::purges::{Purge, PurgeId};
 use super::agents::Agent;
+
+/// The fields of the state that this folder owns.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Reservations {
+    pub(crate) guarded_roles: GuardedRoles,
+    pub(crate) purges: PersistentMap<PurgeId, Purge>,
+}
 
 impl Agent {
     /// Returns this agent's reservations by stack, including static ones and their volumes.

@@ -60,14 +60,14 @@ impl State {
     /// Returns the roles that have the role guard.
     #[must_use]
     pub const fn guarded_roles(&self) -> &GuardedRoles {
-        &self.guarded_roles
+        &self.reservations.guarded_roles
     }
 
     pub(crate) fn set_guard(&mut self, update: &GuardUpdate) -> Vec<Effect> {
         if update.is_guarded {
-            self.guarded_roles.insert(update.role.clone());
+            self.reservations.guarded_roles.insert(update.role.clone());
         } else {
-            Arc::make_mut(&mut self.guarded_roles.0).remove(&update.role);
+            Arc::make_mut(&mut self.reservations.guarded_roles.0).remove(&update.role);
         }
         vec![Effect::Change(Change::GuardUpdated(update.role.clone()))]
     }

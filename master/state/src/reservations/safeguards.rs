@@ -162,7 +162,7 @@ impl State {
         let checked = self.check_safeguard(agent_id, volumes, action);
         let volumes = checked.map_err(|rejection| self.with_blocking_tasks(rejection))?;
         if action == SafeguardAction::Restore {
-            self.unlock_restored(agent_id, &volumes);
+            self.on_volumes_untrashed(agent_id, &volumes);
         }
         if let Some(agent) = self.agent_mut(agent_id) {
             match action {
@@ -247,7 +247,7 @@ impl State {
             }
             SafeguardAction::Unprotect | SafeguardAction::Restore => {}
         }
-        self.check_safeguard_of_moved(agent_id, &volumes, action)?;
+        self.check_safeguard_allowed(agent_id, &volumes, action)?;
         Ok(volumes)
     }
 }

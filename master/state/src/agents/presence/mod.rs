@@ -35,7 +35,7 @@ impl State {
     ) -> (Response, Vec<Effect>) {
         let mut effects = Vec::new();
         for (agent_id, deadline) in agents {
-            let Some(agent) = self.agents.get(agent_id) else { continue };
+            let Some(agent) = self.agents.by_id.get(agent_id) else { continue };
             if !agent.presence.is_present() {
                 continue;
             }

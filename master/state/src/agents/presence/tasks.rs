@@ -96,7 +96,7 @@ impl State {
 
     /// Drops the fields that older masters did not keep, so that their logs replay alike.
     fn strip_for_old_level(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
-        let is_instance = self.service_of(framework_id).is_some();
+        let is_instance = self.is_service_framework(framework_id);
         status.data = RawMessage::default();
         status.healthy = status.healthy.filter(|_| is_instance);
         if !is_instance || self.level < level::LIFE_CYCLE {

@@ -102,7 +102,7 @@ impl State {
                 effects.extend(issued.into_iter().map(Effect::Order));
             }
         }
-        effects.extend(self.note_choices(agent_id, choices));
+        effects.extend(self.on_agent_reconciled(agent_id, choices));
         effects.push(Effect::CapacityChanged(agent_id.clone()));
         Ok(dedup_capacity_changes(effects))
     }
@@ -114,7 +114,7 @@ impl State {
         agent_id: &AgentId,
         object: &Resource,
     ) -> Result<Vec<Arc<OperationRecord>>, Rejection> {
-        let agent = self.agents.get_mut(agent_id).expect("the caller looked up the agent");
+        let agent = self.agents.by_id.get_mut(agent_id).expect("the caller looked up the agent");
         let agent = Arc::make_mut(agent);
         let is_volume = object.is_persistent_volume();
         let plain = if is_volume { object.to_plain_disk() } else { object.clone() };
@@ -128,7 +128,7 @@ impl State {
         let mut issued = Vec::new();
         for operation in operations {
             let record = agent.reissue(context, &operation)?;
-            self.operations.insert(record.operation_id.clone(), Arc::clone(&record));
+            self.operations.by_id.insert(record.operation_id.clone(), Arc::clone(&record));
             issued.push(record);
         }
         Ok(issued)

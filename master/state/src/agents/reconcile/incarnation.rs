@@ -18,12 +18,8 @@ impl State {
         incarnation: Incarnation,
     ) -> (Response, Vec<Effect>) {
         self.incarnation = self.incarnation.max(incarnation);
-        if std::mem::take(&mut self.is_restored) {
-            self.log_restore(now);
-        }
-        let mut effects = self.end_restored_drains();
-        effects.extend(self.end_restored_jobs(now));
-        (Response::Done, effects)
+        let was_restored = std::mem::take(&mut self.is_restored);
+        (Response::Done, self.on_incarnation_started(now, was_restored))
     }
 
     /// Returns whether the agent's fence is from an earlier incarnation.
@@ -47,7 +43,7 @@ impl State {
         if self.is_agent_id_taken(&id) {
             return None;
         }
-        self.next_agent_number = self.next_agent_number.max(number.saturating_add(1));
+        self.agents.next_number = self.agents.next_number.max(number.saturating_add(1));
         Some(id)
     }
 }

@@ -277,7 +277,7 @@ fn compare_known(
     {
         found.push(Code::OtherDigest(applied_seq));
     }
-    found.extend(known.review_reason(registration));
+    found.extend(known.divergence_after_restore(registration));
     agent.status = if is_regressed {
         found.push(Code::BehindLog(applied_seq, known.confirmed_seq));
         regressed_status(&known.status, applied_seq)
@@ -300,7 +300,7 @@ fn compare_known(
     if *agent.failed_disks != registration.failed_disks {
         agent.failed_disks = registration.failed_disks.clone().into();
     }
-    state.store_reports(&mut agent, registration);
+    state.on_registration_compared(&mut agent, registration);
     // Raise an alarm only when the status changes, not on every reconnect.
     let is_changed = agent.status != known.status && !found.is_empty();
     let alarm = if is_ahead && !is_diverged && !state.is_from_earlier_incarnation(registration) {

@@ -125,7 +125,7 @@ impl AcceptApplier<'_> {
         self.shared.add_all(&needed.filter(|resource| resource.shared));
         let order_id = self.next_order_id();
         let record = self.issue_order(&order_id, None, operation)?;
-        self.state.note_launch(Arc::make_mut(&mut self.agent), &record);
+        self.state.on_launch_issued(Arc::make_mut(&mut self.agent), &record);
         self.record_launch(launch, record.seq);
         Ok(())
     }
@@ -158,7 +158,7 @@ impl AcceptApplier<'_> {
         let mut all = launch.tasks.iter().flat_map(|it| it.resources.iter()).chain(executor);
         all.find_map(|resource| {
             let id = resource.volume_id()?;
-            let obstacle = self.state.copy_state(&self.agent, resource).start_obstacle()?;
+            let obstacle = self.state.launch_obstacle(&self.agent, resource)?;
             Some(format!("volume {id} {obstacle}"))
         })
     }

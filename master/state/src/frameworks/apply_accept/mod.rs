@@ -124,7 +124,7 @@ impl State {
         accept: &'a Accept,
         framework: Arc<Framework>,
     ) -> Result<AcceptApplier<'a>, VoidAccept> {
-        let Some(agent) = self.agents.get(&accept.agent_id).cloned() else {
+        let Some(agent) = self.agents.by_id.get(&accept.agent_id).cloned() else {
             return Err(VoidAccept::AGENT_REMOVED);
         };
         if !agent.is_counted() {
@@ -146,8 +146,9 @@ impl State {
         // guarded for another principal.
         let free = agent.usable(&accept.offered);
         let principal = framework.info.principal.as_ref();
-        let is_permitted =
-            offered.iter().all(|resource| self.guarded_roles.may_use(resource, principal));
+        let is_permitted = offered
+            .iter()
+            .all(|resource| self.reservations.guarded_roles.may_use(resource, principal));
         // The leader may not have noticed yet that a lease has run out.
         let mut leases = offered.iter().filter_map(|resource| agent.lease(&resource.reservations));
         let is_expired =
@@ -176,16 +177,6 @@ impl State {
         })
     }
 
-    /// Returns whether an ACCEPT only restarts instances whose turn in a drain has not come.
-    fn is_restart_during_drain(&self, agent: &Agent, accept: &Accept) -> bool {
-        let is_restart = |name: &str| self.restarts_in_place(agent, &accept.framework_id, name);
-        let allows = |step: &Step| match step {
-            Step::Launch { tasks } => tasks.iter().all(|it| is_restart(&it.task.name)),
-            Step::Operate { .. } | Step::LaunchGroup { .. } => false,
-        };
-        self.drain_of(agent).is_some() && accept.steps.iter().all(allows)
-    }
-
     /// Stores the result of the steps and builds the response.
     fn install(
         &mut self,
@@ -196,10 +187,10 @@ impl State {
         let AcceptOutcome { agent, framework, remaining, resized, shared, records, .. } = outcome;
         let (refused, mut effects) = (self.replicated(outcome.refused), outcome.effects);
         for record in records {
-            self.operations.insert(record.operation_id.clone(), record);
+            self.operations.by_id.insert(record.operation_id.clone(), record);
         }
-        self.agents.insert(agent.id.clone(), agent);
-        self.frameworks.insert_mut(framework.id.clone(), framework);
+        self.agents.by_id.insert(agent.id.clone(), agent);
+        self.frameworks.by_id.insert_mut(framework.id.clone(), framework);
         effects.push(Effect::CapacityChanged(accept.agent_id.clone()));
         // Produced resources return to the allocator without a filter, unused ones with one.
         let mut produced = remaining.clone();

@@ -56,7 +56,7 @@ impl AcceptApplier<'_> {
         framework_operation_id: &OperationId,
     ) -> Option<Arc<OperationRecord>> {
         let id = self.framework.operations.get(framework_operation_id)?;
-        self.named_records.get(id).or_else(|| self.state.operations.get(id)).cloned()
+        self.named_records.get(id).or_else(|| self.state.operations.by_id.get(id)).cloned()
     }
 
     /// Checks an operation and applies it to the remaining offers.
@@ -98,8 +98,9 @@ impl AcceptApplier<'_> {
     /// volume, or a reservation that one of the framework's own refined.
     fn check_owner(&self, operation: &Operation) -> Result<(), Cause> {
         let principal = self.framework.info.principal.as_ref();
-        let is_foreign =
-            |resource: &Resource| self.state.guarded_roles.is_owned_by_other(resource, principal);
+        let is_foreign = |resource: &Resource| {
+            self.state.reservations.guarded_roles.is_owned_by_other(resource, principal)
+        };
         match operation.consumed().into_iter().find(is_foreign) {
             Some(resource) => Err(Cause::Guarded(Box::new(resource))),
             None => Ok(()),

@@ -64,8 +64,8 @@ impl State {
         name: &TaskName,
         change: impl FnOnce(&mut Task),
     ) -> Option<Vec<Effect>> {
-        let instance = self.instance_task(name);
-        let framework = Arc::make_mut(self.frameworks.get_mut(&name.framework_id)?);
+        let instance = self.before_task_change(name);
+        let framework = Arc::make_mut(self.frameworks.by_id.get_mut(&name.framework_id)?);
         let slot = framework.tasks.get_mut(&name.task_id)?;
         let task = Arc::make_mut(slot);
         let before = task.state;
@@ -75,15 +75,7 @@ impl State {
         change(task);
         framework.unreachable_tasks += usize::from(task.is_unreachable());
         let (task, mut effects) = (Arc::clone(slot), Vec::new());
-        if let Some(old) = instance {
-            self.log_task_change(&old, &task);
-            self.note_readiness(&old, &task);
-            self.note_primary(&task);
-            if let Some(result) = self.note_member_result(&task) {
-                self.log_member_result(&task, result);
-            }
-        }
-        self.note_instance_progress(&task, running_since);
+        self.on_task_changed(instance.as_ref(), &task, running_since);
         if task.state != before {
             effects.push(Effect::Change(Change::TaskUpdated(Arc::clone(&task))));
         }
@@ -143,7 +135,8 @@ impl State {
 
     /// Moves an ended task to its framework's completed tasks.
     pub(super) fn complete_task(&mut self, name: &TaskName) {
-        let Some(framework) = self.frameworks.get_mut(&name.framework_id).map(Arc::make_mut) else {
+        let Some(framework) = self.frameworks.by_id.get_mut(&name.framework_id).map(Arc::make_mut)
+        else {
             return;
         };
         let Some(task) = framework.tasks.get(&name.task_id).cloned() else { return };
@@ -162,7 +155,7 @@ impl State {
         let Some(executor) = agent.executors.get(name).cloned() else { return false };
         agent.executors.remove_mut(name);
         agent.remove_usage((&executor.framework_id, &executor.role), &executor.info.resources);
-        if let Some(framework) = self.frameworks.get_mut(&name.framework_id) {
+        if let Some(framework) = self.frameworks.by_id.get_mut(&name.framework_id) {
             Arc::make_mut(framework).remove_agent_ref(agent_id);
         }
         true
@@ -175,7 +168,9 @@ impl State {
             framework.add_agent_ref(new);
         };
         for name in agent.tasks.keys() {
-            let Some(framework) = self.frameworks.get_mut(&name.framework_id) else { continue };
+            let Some(framework) = self.frameworks.by_id.get_mut(&name.framework_id) else {
+                continue;
+            };
             let framework = Arc::make_mut(framework);
             move_one(framework);
             if let Some(task) = framework.tasks.get_mut(&name.task_id) {
@@ -183,7 +178,7 @@ impl State {
             }
         }
         for name in agent.executors.keys() {
-            if let Some(framework) = self.frameworks.get_mut(&name.framework_id) {
+            if let Some(framework) = self.frameworks.by_id.get_mut(&name.framework_id) {
                 move_one(Arc::make_mut(framework));
             }
         }

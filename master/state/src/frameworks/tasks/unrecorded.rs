@@ -33,7 +33,7 @@ impl State {
             // The agent may have joined after the backup. Frameworks invent ids for heartbeats.
             let is_own =
                 self.cluster_id().is_some_and(|it| agent_id.as_str().starts_with(it.as_str()));
-            return if is_own && self.is_restore_open() { awaited } else { unknown };
+            return if is_own && self.may_be_outdated() { awaited } else { unknown };
         };
         match agent.presence {
             Presence::Unreachable { .. } => (TaskState::Unreachable, "its agent is unreachable"),

@@ -124,8 +124,7 @@ impl Agent {
     ) {
         self.index_volumes();
         self.update_claims(order);
-        self.update_locks(order);
-        self.drop_reports(order);
+        self.on_order_issued(order);
         let owner = context.framework.map(|(id, _)| id);
         match order {
             Operation::Reserve { resources, source } => {

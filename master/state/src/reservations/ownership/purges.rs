@@ -176,13 +176,13 @@ impl Agent {
 impl State {
     /// Returns running and recently ended purges, oldest first.
     pub fn purges(&self) -> impl Iterator<Item = &Purge> {
-        self.purges.values()
+        self.reservations.purges.values()
     }
 
     /// Looks up a purge by id.
     #[must_use]
     pub fn purge(&self, id: PurgeId) -> Option<&Purge> {
-        self.purges.get(&id)
+        self.reservations.purges.get(&id)
     }
 
     /// Starts a purge. Scans the resources of all agents once.
@@ -192,7 +192,7 @@ impl State {
         principal: Option<&Principal>,
         scope: &Scope,
     ) -> (Response, Vec<Effect>) {
-        let id = PurgeId(self.purges.last().map_or(1, |(last, _)| last.0 + 1));
+        let id = PurgeId(self.reservations.purges.last().map_or(1, |(last, _)| last.0 + 1));
         self.evict_old_purges();
         let mut kept = 0;
         let claimed = self.agents().filter_map(|agent| {
@@ -220,7 +220,7 @@ impl State {
             kept,
             is_cancelled: false,
         };
-        self.purges.insert_mut(id, purge);
+        self.reservations.purges.insert_mut(id, purge);
         (Response::PurgeStarted { purge_id: id }, effects)
     }
 
@@ -229,7 +229,7 @@ impl State {
         let claimed = self.agents().filter(|agent| agent.ownership.claims.contains_key(&id));
         let claimed: Vec<AgentId> = claimed.map(|agent| agent.id.clone()).collect();
         let mut effects = Vec::new();
-        if let Some(purge) = self.purges.get_mut(&id).filter(|_| !claimed.is_empty()) {
+        if let Some(purge) = self.reservations.purges.get_mut(&id).filter(|_| !claimed.is_empty()) {
             purge.is_cancelled = true;
             effects.push(Effect::Change(Change::PurgeCancelled(id)));
         }
@@ -243,9 +243,9 @@ impl State {
     fn evict_old_purges(&mut self) {
         let running = self.agents().flat_map(Agent::claims).map(|(id, _)| id);
         let running: BTreeSet<PurgeId> = running.collect();
-        let ended = self.purges.keys().rev().filter(|id| !running.contains(id));
+        let ended = self.reservations.purges.keys().rev().filter(|id| !running.contains(id));
         for id in ended.skip(limits::ENDED_PURGES_MAX).copied().collect::<Vec<_>>() {
-            self.purges.remove_mut(&id);
+            self.reservations.purges.remove_mut(&id);
         }
     }
 }

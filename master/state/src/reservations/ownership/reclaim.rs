@@ -177,7 +177,7 @@ impl State {
         if let Some(claim) = agent.ownership.claims.get_mut(&id) {
             claim.last_order = last_order;
         }
-        if let Some(purge) = self.purges.get_mut(&id) {
+        if let Some(purge) = self.reservations.purges.get_mut(&id) {
             if matches!(order, Operation::Destroy { .. }) {
                 purge.destroyed += 1
             } else {

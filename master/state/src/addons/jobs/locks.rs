@@ -1,0 +1,252 @@
+//! What the locks of moves forbid: using the copy that is not current, and changing either copy
+//! while the move runs.
+
+use agent_protocol::transfer::MoveId;
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{AgentId, CheckpointId};
+
+use crate::State;
+use crate::addons::services::holdings::owner;
+use crate::agents::Agent;
+use crate::command::{Code, Rejection, level};
+use crate::reservations::ownership::locks::{Lock, LockKind};
+use crate::reservations::safeguards::{SafeguardAction, SafeguardKind, VolumeName, volume_name};
+
+impl Lock {
+    pub(super) fn resources(&self) -> impl Iterator<Item = &Resource> {
+        self.parts.iter().map(|part| &part.resource)
+    }
+
+    pub(super) fn volumes(&self) -> impl Iterator<Item = &Resource> {
+        self.resources().filter(|resource| resource.is_persistent_volume())
+    }
+
+    pub(super) fn has_volume(&self, name: &VolumeName) -> bool {
+        self.volumes().any(|volume| volume_name(volume).as_ref() == Some(name))
+    }
+
+    /// Returns whether the lock has this volume, or an amount of the same kind and reservation.
+    pub(crate) fn covers(&self, resource: &Resource) -> bool {
+        match volume_name(resource) {
+            Some(name) => self.has_volume(&name),
+            None => self.resources().any(|own| {
+                (&own.name, &own.reservations, &own.disk)
+                    == (&resource.name, &resource.reservations, &resource.disk)
+            }),
+        }
+    }
+
+    /// Returns whether the lock's move has ended.
+    pub(super) const fn is_leftover(&self) -> bool {
+        matches!(self.kind, LockKind::Discarded) || self.keeps_volumes()
+    }
+
+    /// Returns whether its copy is not the current one.
+    pub(super) const fn is_inactive(&self) -> bool {
+        self.is_leftover() || matches!(self.kind, LockKind::Incoming)
+    }
+
+    /// Returns whether its volumes stay until the trash or an operator destroys them.
+    pub(super) const fn keeps_volumes(&self) -> bool {
+        matches!(self.kind, LockKind::LeftBehind(_) | LockKind::Superseded)
+    }
+
+    /// Returns the agent with the current copy, if this one was left behind.
+    pub(super) const fn moved_to(&self) -> Option<&CheckpointId> {
+        if let LockKind::LeftBehind(current) = &self.kind { Some(current) } else { None }
+    }
+}
+
+impl Agent {
+    /// Returns whether a resource is the target's copy before the switch of a move, or remains of
+    /// an ended move.
+    #[must_use]
+    pub fn is_inactive_copy(&self, resource: &Resource) -> bool {
+        self.ownership.locks.values().any(|lock| lock.is_inactive() && lock.covers(resource))
+    }
+
+    /// Returns the move that has locked a volume or left it behind.
+    #[must_use]
+    pub fn move_of(&self, volume: &Resource) -> Option<MoveId> {
+        self.ownership.locks.iter().find(|(_, lock)| lock.covers(volume)).map(|(id, _)| *id)
+    }
+
+    /// Returns this agent's copies of the volumes of a move, in the same order on both agents.
+    #[must_use]
+    pub fn volumes_of_move(&self, id: MoveId) -> Vec<Resource> {
+        self.ownership.locks.get(&id).into_iter().flat_map(Lock::volumes).cloned().collect()
+    }
+
+    /// Returns the resources that moves withhold from offers.
+    #[must_use]
+    pub fn withheld_by_moves(&self) -> Resources {
+        let locks = self.ownership.locks.values().filter(|lock| lock.kind != LockKind::Original);
+        locks.flat_map(Lock::resources).collect()
+    }
+
+    /// Returns the disk of the volumes that a move's target has failed to create. The lock still
+    /// names the volumes, so the leader must also keep this disk out of offers until its release.
+    #[must_use]
+    pub fn disk_of_uncreated_copies(&self) -> Resources {
+        let locks = self.ownership.locks.values();
+        let targets = locks.filter(|lock| lock.is_inactive() && !lock.keeps_volumes());
+        let volumes = targets.flat_map(Lock::volumes);
+        let missing = volumes.filter(|volume| self.volume_named_like(volume).is_none());
+        missing.map(Resource::to_plain_disk).filter(|disk| self.total.contains_one(disk)).collect()
+    }
+
+    /// Checks that no move is copying from or to these volumes.
+    ///
+    /// # Errors
+    /// Names the locked volumes.
+    pub fn check_not_moving(&self, volumes: &[Resource]) -> Result<(), Rejection> {
+        let locks = || self.ownership.locks.values().filter(|lock| !lock.keeps_volumes());
+        let locked = volumes.iter().filter(|volume| locks().any(|lock| lock.covers(volume)));
+        self.reject_guarded(SafeguardKind::Moving, locked.cloned().collect())
+    }
+
+    fn reject_guarded(
+        &self,
+        guard: SafeguardKind,
+        volumes: Vec<Resource>,
+    ) -> Result<(), Rejection> {
+        if volumes.is_empty() {
+            return Ok(());
+        }
+        Err(Rejection::VolumesGuarded { agent_id: self.id.clone(), volumes, guard })
+    }
+
+    /// Replaces a left-over volume by its disk when an order ends it, so that the lock never passes
+    /// to a later volume with the same id.
+    pub(crate) fn update_locks(&mut self, order: &Operation) {
+        let (Operation::Create { volumes } | Operation::Destroy { volumes }) = order else {
+            return;
+        };
+        for volume in volumes {
+            let mut locks = self.ownership.locks.iter();
+            let found = locks.find(|(_, lock)| lock.is_leftover() && lock.covers(volume));
+            let Some(id) = found.map(|(id, _)| *id) else { continue };
+            drop(locks);
+            let Some(lock) = self.ownership.locks.get_mut(&id) else { continue };
+            let name = volume_name(volume);
+            for part in lock.parts.iter_mut().filter(|part| volume_name(&part.resource) == name) {
+                part.resource = part.resource.to_plain_disk();
+            }
+        }
+    }
+}
+
+impl State {
+    /// Checks that moves allow a change of safeguards. A volume that was left behind can be
+    /// restored only if its current copy no longer exists, and no later move has left one.
+    pub(crate) fn check_safeguard_of_moved(
+        &self,
+        agent_id: &AgentId,
+        volumes: &[Resource],
+        action: SafeguardAction,
+    ) -> Result<(), Rejection> {
+        let agent = self.known_agent(agent_id)?;
+        if action != SafeguardAction::Restore {
+            return agent.check_not_moving(volumes);
+        }
+        let has_current_copy = |volume: &&Resource| {
+            let mut locks = agent.ownership.locks.values().filter(|lock| lock.covers(volume));
+            let current =
+                locks.find_map(Lock::moved_to).and_then(|it| self.agent_by_checkpoint(it));
+            // The copy of an instance's volume may have another id, but it has the same labels.
+            let mut others = current.into_iter().flat_map(|agent| agent.total.volumes());
+            let is_labelled = self.has_budget() && owner(volume).is_some();
+            let found = current.zip(volume_name(volume));
+            is_labelled && others.any(|it| it.reservations == volume.reservations)
+                || found.is_some_and(|(agent, (role, id))| {
+                    agent.total.find_volume(&role, &id).is_some()
+                })
+        };
+        let moved = volumes.iter().filter(has_current_copy).cloned().collect();
+        agent.reject_guarded(SafeguardKind::Moved, moved)?;
+        let mut names = volumes.iter().filter_map(volume_name);
+        match names.find_map(|name| Some((self.newest_left_behind(agent, &name)?, name))) {
+            Some((holder, (role, id))) if self.level >= level::WHOLE_RESERVATIONS => {
+                let reason = Code::NewerCopyLeft(role, id, holder.clone()).into();
+                let (agent_id, operation) = (agent_id.clone(), "RESTORE".to_owned());
+                Err(Rejection::Invalid { agent_id, operation, reason })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns whether this is the newest copy that moves have left of a volume whose current copy
+    /// was on an agent that has been removed.
+    #[must_use]
+    pub fn is_last_copy(&self, agent: &Agent, name: &VolumeName) -> bool {
+        let locks = agent.ownership.locks.values().filter(|lock| lock.has_volume(name));
+        locks.filter_map(Lock::moved_to).any(|it| self.agent_by_checkpoint(it).is_none())
+            && self.newest_left_behind(agent, name).is_none()
+    }
+
+    /// Returns the agent with the newest copy that moves have left of a volume, if that is newer
+    /// than the one that they left on `agent`. Visits every agent in that case.
+    fn newest_left_behind(&self, agent: &Agent, name: &VolumeName) -> Option<&AgentId> {
+        let left_on = |holder: &Agent| {
+            let mut locks = holder.ownership.locks.iter().filter(|(_, it)| it.has_volume(name));
+            locks.find_map(|(id, lock)| Some((*id, lock.moved_to()?.clone())))
+        };
+        let (own, lost) = left_on(agent)?;
+        let newer = self.agents().filter_map(|other| {
+            let (id, current) = left_on(other)?;
+            (id > own && current == lost).then_some((id, &other.id))
+        });
+        newer.max_by_key(|(id, _)| *id).map(|(_, holder)| holder)
+    }
+
+    /// Makes restored volumes that moves left behind the current copies.
+    pub(crate) fn unlock_restored(&mut self, agent_id: &AgentId, volumes: &[Resource]) {
+        for name in volumes.iter().filter_map(volume_name) {
+            let Some(agent) = self.agent(agent_id) else { return };
+            let found = agent.ownership.locks.iter().find_map(|(id, lock)| {
+                lock.moved_to().filter(|_| lock.has_volume(&name)).map(|to| (*id, to.clone()))
+            });
+            let Some((id, lost)) = found else { continue };
+            let current = agent.checkpoint_id.clone();
+            let agent = self.agent_mut(agent_id).expect("found above");
+            let lock = agent.ownership.locks.get_mut(&id).expect("found above");
+            lock.parts.retain(|part| volume_name(&part.resource).as_ref() != Some(&name));
+            if lock.parts.is_empty() {
+                agent.ownership.locks.remove_mut(&id);
+            }
+            self.redirect_left_behind(&[name], &lost, &current);
+        }
+    }
+
+    /// Records in all older copies of these volumes that the current copy has changed its agent.
+    /// Visits every agent.
+    pub(super) fn redirect_left_behind(
+        &mut self,
+        names: &[VolumeName],
+        from: &CheckpointId,
+        to: &CheckpointId,
+    ) {
+        let mut older = Vec::new();
+        for agent in self.agents() {
+            for (id, lock) in agent.ownership.locks.iter() {
+                if lock.moved_to() == Some(from) && names.iter().any(|name| lock.has_volume(name)) {
+                    older.push((agent.id.clone(), *id));
+                }
+            }
+        }
+        for (agent_id, id) in older {
+            let agent = self.agent_mut(&agent_id).expect("found above");
+            agent.set_lock_kind(id, LockKind::LeftBehind(to.clone()));
+        }
+    }
+}
+
+impl Agent {
+    pub(super) fn set_lock_kind(&mut self, id: MoveId, kind: LockKind) {
+        if let Some(lock) = self.ownership.locks.get_mut(&id) {
+            lock.kind = kind;
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! The parts of the state that are built on reservations, agents, frameworks and operations. They
+//! call those freely, and are called back only through `hooks.rs`. `State::apply`, the codec and
+//! `desired/` see both sides.
+//!
+//! They share the crate because the stored enums of commands, responses and rows have their
+//! variants, and because their locks and holds are part of an agent's record.
+//!
+//! - `services/`: definitions of services
+//! - `jobs/`: jobs that move volumes between agents, and to and from backups
+//! - `restore/`: what waits after a restore or recovery of the masters
+//! - `events/`: the recent events of services
+
+pub mod events;
+pub mod jobs;
+pub mod restore;
+pub mod services;
+
+use std::sync::Arc;
+
+use resources::containers::persistent::PersistentMap;
+
+use self::events::EventLog;
+use self::jobs::Moves;
+use self::restore::RestorePhase;
+use self::services::Service;
+use self::services::index::Index;
+use self::services::secrets::Secrets;
+use crate::table::Table;
+
+/// The fields of the state that this folder owns.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Addons {
+    pub(crate) services: Table<String, Service>,
+    pub(crate) index: Index,
+    pub(crate) secrets: Secrets,
+    pub(crate) moves: Moves,
+    /// Set from a restore until an operator finishes it.
+    pub(crate) restore: Option<RestorePhase>,
+    pub(crate) events: PersistentMap<String, Arc<EventLog>>,
+}

@@ -1,0 +1,298 @@
+//! Finds the volumes of which the restored masters' records cannot tell the current copy, and
+//! compares the stamps of their copies.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use agent_protocol::copy::{Contents, CopyReport, Fill, Generation, Verdict, compare};
+use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{AgentId, CheckpointId};
+use resources::types::role::Role;
+
+use crate::addons::jobs::Phase;
+use crate::addons::services::holdings::{Owner, Part, owner};
+use crate::command::level;
+use crate::reservations::copies::{CopyState, Doubt};
+use crate::reservations::ownership::holds::Ruling;
+use crate::reservations::safeguards::{VolumeName, volume_name};
+use crate::{Agent, State};
+
+/// The key that the copies of one volume share. Those of an instance may differ in their ids.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Identity {
+    Instance(Role, String, u32, String),
+    Plain(VolumeName),
+}
+
+impl Identity {
+    fn of(volume: &Resource) -> Option<Self> {
+        let name = volume_name(volume)?;
+        Some(match owner(volume) {
+            Some(Owner { service, index, part: Part::Volume(part) }) => {
+                Self::Instance(name.0, service.to_owned(), index, part)
+            }
+            Some(_) | None => Self::Plain(name),
+        })
+    }
+}
+
+/// What an agent has said about the directory of a copy, from worst to best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Condition {
+    /// A job has not filled it completely.
+    Partial,
+    /// It is missing, replaced or damaged.
+    Unavailable,
+    /// The agent has not connected since the restore.
+    Unreported,
+    /// A task could start on it.
+    Usable,
+}
+
+/// A copy that may be the current one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeCopy {
+    /// The agent that has it.
+    pub agent_id: AgentId,
+    /// Its role and id.
+    pub name: VolumeName,
+    /// Its state by the masters' records, which may be outdated.
+    pub recorded: CopyState,
+    /// Its state by its agent's word.
+    pub condition: Condition,
+    /// Its stamp, if the agent has sent one.
+    pub report: Option<CopyReport>,
+    /// Whether its agent has the CPUs and memory of its instance.
+    pub has_instance: bool,
+    /// Whether a task that the masters know runs on it.
+    pub is_used: bool,
+    pub(super) checkpoint_id: CheckpointId,
+    pub(super) volume: Resource,
+    pub(super) is_changed: bool,
+    /// Whether the stamps have decided for or against it.
+    pub(super) is_settled: bool,
+    /// Whether a move gave it up, which assumed that another copy exists.
+    is_left_by_move: bool,
+}
+
+impl VolumeCopy {
+    pub(super) const fn is_given_up(&self) -> bool {
+        self.recorded.is_given_up()
+    }
+
+    /// Returns whether it was given up after the restore, as by `replace`.
+    const fn is_dismissed(&self) -> bool {
+        self.is_given_up() && !self.is_changed
+    }
+
+    fn generation(&self) -> Option<Generation> {
+        self.report.as_ref()?.stamp.generation
+    }
+
+    /// Returns whether a move has left it incomplete. Its agent refuses every start on it, but does
+    /// not report it as unavailable, because the move might go on.
+    pub(super) fn is_half_moved(&self) -> bool {
+        let contents = self.report.as_ref().map(|it| it.stamp.contents);
+        contents == Some(Contents::Filling(Fill::Transfer))
+    }
+
+    /// Returns whether a job has not finished filling it from a backup.
+    #[must_use]
+    pub fn is_half_restored(&self) -> bool {
+        self.condition == Condition::Partial && !self.is_half_moved()
+    }
+}
+
+/// The copies of one volume that an operator must choose from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Conflict {
+    /// Why the masters do not choose.
+    pub doubt: Doubt,
+    /// The candidates, the likely current one first.
+    pub copies: Vec<VolumeCopy>,
+}
+
+/// Returns whether there are several copies, unless all were given up, as by a deleted service.
+pub(super) fn has_rivals(copies: &[VolumeCopy]) -> bool {
+    copies.len() > 1 && copies.iter().any(|it| !it.is_given_up())
+}
+
+/// Returns whether an agent has brought a copy of an instance's volume that may be older than one
+/// which was dismissed without a successor. It must not become current for lack of a rival.
+fn has_late_copy(copies: &[VolumeCopy]) -> bool {
+    let dismissed = copies.iter().filter(|it| it.is_dismissed() && owner(&it.volume).is_some());
+    let latest = dismissed.filter_map(VolumeCopy::generation).max();
+    let kept = || copies.iter().filter(|it| !it.is_given_up());
+    kept().any(|it| it.condition != Condition::Partial)
+        && kept().all(|it| it.is_changed && it.generation() < latest)
+}
+
+/// Reduces the copies of one volume to those that the records cannot decide between, if any.
+fn candidates(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
+    if has_late_copy(&copies) {
+        return Some(copies);
+    }
+    // Dropping a dismissed copy does not make an older one in the trash current again.
+    let dismissed = copies.extract_if(.., |it| it.is_dismissed());
+    if let Some(latest) = dismissed.filter_map(|it| it.generation()).max() {
+        copies.retain(|it| !it.is_given_up() || it.generation().is_none_or(|own| own >= latest));
+    }
+    // An instance that had returned to an old copy would have its CPUs and memory there, or at
+    // least would have started there later.
+    let homes = copies.iter().filter(|it| it.has_instance && !it.is_given_up());
+    if let Some(started) = homes.map(VolumeCopy::generation).max() {
+        let is_later = |it: &VolumeCopy| started.is_some() && it.generation() > started;
+        copies.retain(|it| it.has_instance || !it.is_given_up() || is_later(it));
+    }
+    // A move that finished after the backup may have made its leftover the only copy.
+    let is_needed = |it: &VolumeCopy| it.is_given_up() && (it.has_instance || it.is_left_by_move);
+    let is_in_doubt = has_rivals(&copies) || copies.iter().any(is_needed);
+    // Serial numbers decide nothing, because a later volume may be that of an unfinished job.
+    copies.sort_by_key(|it| (!it.has_instance, it.is_given_up()));
+    (is_in_doubt && copies.iter().any(|it| it.is_changed)).then_some(copies)
+}
+
+/// Puts the likely current copy first. The order is only advice.
+fn rank(copies: &mut [VolumeCopy]) {
+    // A copy without a generation may have been started last, by an older release.
+    let mut usable = copies.iter().filter(|it| it.condition == Condition::Usable);
+    let are_comparable = usable.all(|it| it.generation().is_some());
+    copies.sort_by_key(|it| {
+        let started = it.generation().filter(|_| are_comparable);
+        let is_used = it.is_used || it.report.as_ref().is_some_and(|it| it.is_in_use);
+        let by_records = (it.has_instance, !it.is_given_up());
+        Reverse((it.condition, !it.is_half_moved(), started, is_used, by_records, it.generation()))
+    });
+}
+
+/// Returns the position of the copy that the stamps prove to be current.
+fn prove(copies: &[VolumeCopy]) -> Result<usize, Doubt> {
+    if !has_rivals(copies) {
+        return Err(Doubt::Leftover);
+    }
+    if copies.iter().any(|it| it.condition == Condition::Unreported) {
+        return Err(Doubt::Unreported);
+    }
+    let stamps: Vec<_> = copies.iter().map(|it| (&it.checkpoint_id, it.report.as_ref())).collect();
+    let is_complete = |it: &VolumeCopy| it.condition != Condition::Partial;
+    match compare(&stamps) {
+        Verdict::Current(at) if copies[at].condition != Condition::Usable => Err(Doubt::Unusable),
+        // A copy that was given up does not become current because its rivals are incomplete.
+        Verdict::Current(_) if !copies.iter().any(|it| is_complete(it) && !it.is_given_up()) => {
+            Err(Doubt::Unusable)
+        }
+        Verdict::Current(at) => Ok(at),
+        Verdict::Diverged => Err(Doubt::Diverged),
+        Verdict::Flawed(_, flaw) => Err(Doubt::Flawed(flaw)),
+        Verdict::Incomplete => Err(Doubt::Unusable),
+    }
+}
+
+impl State {
+    /// Returns the volumes whose current copy is in doubt. Visits every volume.
+    #[must_use]
+    pub fn restore_conflicts(&self) -> Vec<Conflict> {
+        self.copies().filter_map(|copies| self.conflict(copies)).collect()
+    }
+
+    /// Returns the copies of each volume that the stamps have decided, the current one first.
+    #[must_use]
+    pub fn settled_copies(&self) -> Vec<Vec<VolumeCopy>> {
+        let settled = self.copies().map(|mut copies| {
+            copies.retain(|it| it.is_settled);
+            copies.sort_by_key(VolumeCopy::is_given_up);
+            copies
+        });
+        settled.filter(|copies| has_rivals(copies)).collect()
+    }
+
+    pub(super) fn conflict(&self, copies: Vec<VolumeCopy>) -> Option<Conflict> {
+        let mut copies = candidates(copies)?;
+        // Rejections name the first copy, so the order is part of `apply`.
+        if self.level >= level::COPY_STATES {
+            rank(&mut copies);
+        }
+        let doubt = match prove(&copies) {
+            Ok(current) => {
+                copies[..=current].rotate_right(1);
+                // An instance that has left even this copy may have moved on to a missing agent.
+                let is_left = !copies[0].has_instance && owner(&copies[0].volume).is_some();
+                // Only an operator undoes a `replace`.
+                if is_left || copies[0].is_dismissed() { Doubt::Diverged } else { Doubt::Deferred }
+            }
+            Err(doubt) => doubt,
+        };
+        Some(Conflict { doubt, copies })
+    }
+
+    /// Returns all copies of each volume, during a restore.
+    pub(super) fn copies(&self) -> impl Iterator<Item = Vec<VolumeCopy>> + use<> {
+        let mut copies: BTreeMap<Identity, Vec<VolumeCopy>> = BTreeMap::new();
+        for agent in self.agents().take_while(|_| self.is_restore_open()) {
+            for (identity, copy) in self.copies_on(agent) {
+                copies.entry(identity).or_default().push(copy);
+            }
+        }
+        copies.into_values()
+    }
+
+    fn copies_on(&self, agent: &Agent) -> Vec<(Identity, VolumeCopy)> {
+        // Going by the agent's report makes the order of the reconciliations irrelevant.
+        let (mut total, mut foreign) = (agent.total.clone(), Resources::new());
+        if let Some(difference) = agent.status.difference() {
+            (total, foreign) = (agent.confirmed(), difference.foreign.iter().collect());
+            difference.missing.iter().for_each(|resource| total.subtract(resource));
+            total.add_all(&foreign);
+        }
+        let amounts = total.iter().filter_map(owner).filter(|it| it.part == Part::Amounts);
+        let instances: BTreeSet<(&str, u32)> = amounts.map(|it| (it.service, it.index)).collect();
+        let holds = &agent.ownership.holds;
+        let copies = total.volumes().filter_map(|volume| {
+            let (name, identity) = (volume_name(volume)?, Identity::of(volume)?);
+            let is_changed = holds.changed.contains_key(&name) || foreign.contains_one(volume);
+            let recorded = self.recorded_state(agent, volume);
+            let is_partial = |it: &CopyReport| it.stamp.contents != Contents::Complete;
+            // A job that these masters know may have completed the copy since the report.
+            let is_filled = !is_changed && recorded == CopyState::Current;
+            let report = agent.ownership.reports.get(&name);
+            let report = report.filter(|it| !(is_filled && is_partial(it)));
+            let condition = match report {
+                Some(report) if is_partial(report) => Condition::Partial,
+                _ if agent.is_awaited() => Condition::Unreported,
+                _ if agent.is_available(&name) => Condition::Usable,
+                _ => Condition::Unavailable,
+            };
+            let copy = VolumeCopy {
+                agent_id: agent.id.clone(),
+                recorded,
+                condition,
+                report: report.cloned(),
+                has_instance: matches!(&identity, Identity::Instance(_, service, index, _)
+                    if instances.contains(&(service.as_str(), *index))),
+                is_used: agent.used.contains_one(volume) && !agent.is_awaited(),
+                checkpoint_id: agent.checkpoint_id.clone(),
+                volume: volume.clone(),
+                is_changed,
+                is_settled: holds.rulings.get(&name) == Some(&Ruling::Settled),
+                is_left_by_move: is_changed
+                    && recorded.is_given_up()
+                    && self.is_left_by_move(agent, &identity),
+                name,
+            };
+            Some((identity, copy))
+        });
+        copies.collect()
+    }
+
+    /// Returns whether the last move of a volume from or to an agent ended with it elsewhere.
+    fn is_left_by_move(&self, agent: &Agent, identity: &Identity) -> bool {
+        let here = &agent.checkpoint_id;
+        let moves = self.moves().filter(|job| {
+            (job.source == *here || job.target == *here)
+                && job.volumes.iter().filter_map(Identity::of).any(|it| it == *identity)
+        });
+        let last = moves.max_by_key(|job| job.id);
+        last.is_some_and(|job| (job.phase == Phase::Finished) == (job.source == *here))
+    }
+}

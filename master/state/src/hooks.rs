@@ -1,0 +1,216 @@
+//! Every call from agents, operations, frameworks, reservations and the cluster's settings to the
+//! add-ons. `tests/tidy/calls.rs` refuses any other way.
+//!
+//! An `on_` hook reports a change and cannot fail. A `check_` hook may reject a command before it
+//! changes anything. The others are queries. No type of an add-on appears in a signature. The order
+//! of calls within a hook shows in responses and snapshots, so changing it needs a feature level.
+
+use std::fmt::Display;
+
+use agent_protocol::message::{Instruction, Registration};
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId, Principal};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
+
+use crate::command::accept::{Accept, Step};
+use crate::reservations::safeguards::{SafeguardAction, VolumeName};
+use crate::values::{Choice, TeamUpdate};
+use crate::{Agent, Code, Effect, Moment, OperationRecord, Rejection, State, Task, TaskName};
+
+/// Registration and reconciliation. A restore holds each agent until it has been heard.
+impl State {
+    /// A new or garbage-collected agent has been given a record.
+    pub(crate) fn on_agent_recorded(&mut self, registration: &Registration) {
+        self.await_unknown(registration);
+    }
+
+    /// `agent` is the record that a registration would leave. It is not stored yet.
+    pub(crate) fn on_registration_compared(&self, agent: &mut Agent, registration: &Registration) {
+        self.store_reports(agent, registration);
+    }
+
+    /// `is_ahead` says that the agent has executed orders that the log lacks.
+    pub(crate) fn on_agent_registered(
+        &mut self,
+        now: Moment,
+        id: &AgentId,
+        is_ahead: bool,
+    ) -> Vec<Effect> {
+        self.note_return(now, id, is_ahead)
+    }
+
+    pub(crate) fn on_agent_reconciled(&mut self, id: &AgentId, choices: &[Choice]) -> Vec<Effect> {
+        self.note_choices(id, choices)
+    }
+
+    /// The drains and jobs of a restored state may have gone on since the backup, so they fail.
+    pub(crate) fn on_incarnation_started(
+        &mut self,
+        now: Moment,
+        was_restored: bool,
+    ) -> Vec<Effect> {
+        if was_restored {
+            self.log_restore(now);
+        }
+        let mut effects = self.end_restored_drains();
+        effects.extend(self.end_restored_jobs(now));
+        effects
+    }
+
+    /// Returns whether agents and tasks may exist that the state lacks, because a restore is open.
+    pub(crate) const fn may_be_outdated(&self) -> bool {
+        self.is_restore_open()
+    }
+}
+
+/// Drains. They stop the instances of a service in turn, within its disruption budget.
+impl State {
+    pub(crate) fn is_spared_by_drain(&self, task: &Task) -> bool {
+        self.is_spared(task)
+    }
+
+    pub(crate) fn has_spared_instances(&self, agent: &Agent) -> bool {
+        self.spared_instances(agent).next().is_some()
+    }
+
+    /// Returns whether an ACCEPT only restarts instances whose turn in a drain has not come.
+    pub(crate) fn is_restart_during_drain(&self, agent: &Agent, accept: &Accept) -> bool {
+        let is_restart = |name: &str| self.restarts_in_place(agent, &accept.framework_id, name);
+        let allows = |step: &Step| match step {
+            Step::Launch { tasks } => tasks.iter().all(|it| is_restart(&it.task.name)),
+            Step::Operate { .. } | Step::LaunchGroup { .. } => false,
+        };
+        self.drain_of(agent).is_some() && accept.steps.iter().all(allows)
+    }
+
+    pub(crate) fn on_drain_completed(&mut self, agent_id: &AgentId) {
+        self.clear_spared(agent_id);
+    }
+}
+
+/// Frameworks and tasks. Each service is a framework, and follows its instances through their tasks.
+impl State {
+    pub(crate) fn is_service_framework(&self, id: &FrameworkId) -> bool {
+        self.service_of(id).is_some()
+    }
+
+    /// Returns why no task may start on this copy of a volume.
+    pub(crate) fn launch_obstacle(&self, agent: &Agent, volume: &Resource) -> Option<impl Display> {
+        self.copy_state(agent, volume).start_obstacle()
+    }
+
+    pub(crate) fn on_launch_issued(&self, agent: &mut Agent, record: &OperationRecord) {
+        self.note_launch(agent, record);
+    }
+
+    /// Returns a copy of the task if `on_task_changed` needs one.
+    pub(crate) fn before_task_change(&self, name: &TaskName) -> Option<Task> {
+        self.instance_task(name)
+    }
+
+    /// `running_since` is the time of the previous status, if that said `TASK_RUNNING`.
+    pub(crate) fn on_task_changed(
+        &mut self,
+        old: Option<&Task>,
+        task: &Task,
+        running_since: Option<Timestamp>,
+    ) {
+        if let Some(old) = old {
+            self.log_task_change(old, task);
+            self.note_readiness(old, task);
+            self.note_primary(task);
+            if let Some(result) = self.note_member_result(task) {
+                self.log_member_result(task, result);
+            }
+        }
+        self.note_instance_progress(task, running_since);
+    }
+
+    /// Adds the reason to each kill of an instance, and appends the `members` commands that are due.
+    pub(crate) fn with_service_instructions(
+        &self,
+        agent_id: &AgentId,
+        pending: Vec<Instruction>,
+    ) -> impl Iterator<Item = Instruction> {
+        let pending = pending.into_iter().map(|it| self.with_stop_notice(it));
+        pending.chain(self.member_instructions(agent_id))
+    }
+}
+
+/// Principals and teams, which own services.
+impl State {
+    /// Returns the name and the role of each service that runs as `owner`.
+    pub(crate) fn owned_services<'a>(
+        &'a self,
+        owner: &'a Principal,
+    ) -> impl Iterator<Item = (&'a str, &'a Role)> {
+        self.services_of(owner).map(|it| (it.name(), &it.definition.role))
+    }
+
+    pub(crate) fn on_principal_deleted(
+        &mut self,
+        now: Moment,
+        name: &Principal,
+        new_owner: Option<&Principal>,
+    ) -> Vec<Effect> {
+        self.transfer_services(now, name, new_owner)
+    }
+
+    pub(crate) fn check_team_rule(&self, update: &TeamUpdate) -> Result<(), Rejection> {
+        self.check_team(update)
+    }
+
+    pub(crate) fn on_team_rule(&mut self, now: Moment, update: &TeamUpdate) -> Vec<Effect> {
+        self.set_team(now, update)
+    }
+}
+
+/// Safeguards. The trash also holds the copies that moves have left behind.
+impl State {
+    pub(crate) fn check_safeguard_allowed(
+        &self,
+        agent_id: &AgentId,
+        volumes: &[Resource],
+        action: SafeguardAction,
+    ) -> Result<(), Rejection> {
+        self.check_safeguard_of_moved(agent_id, volumes, action)
+    }
+
+    pub(crate) fn on_volumes_untrashed(&mut self, agent_id: &AgentId, volumes: &[Resource]) {
+        self.unlock_restored(agent_id, volumes);
+    }
+}
+
+/// An agent's resources. Jobs lock them, and a restore holds them.
+impl Agent {
+    pub(crate) fn locked_by_jobs(&self) -> Resources {
+        self.withheld_by_moves()
+    }
+
+    pub(crate) fn check_destroy_allowed(&self, volumes: &[Resource]) -> Result<(), Rejection> {
+        self.check_deletable(volumes)
+    }
+
+    pub(crate) fn check_resize_allowed(&self, volumes: &[Resource]) -> Result<(), Rejection> {
+        self.check_not_moving(volumes)
+    }
+
+    /// Neither a lock nor a stamp may pass to a later volume with the same id.
+    pub(crate) fn on_order_issued(&mut self, order: &Operation) {
+        self.update_locks(order);
+        self.drop_reports(order);
+    }
+
+    /// Returns whether the job that was filling this copy has ended without completing it.
+    pub(crate) fn is_copy_abandoned(&self, name: &VolumeName) -> bool {
+        self.is_left_unfilled(name)
+    }
+
+    /// Returns why an operator must reconcile the agent even if its resources match the log.
+    pub(crate) fn divergence_after_restore(&self, registration: &Registration) -> Option<Code> {
+        self.review_reason(registration)
+    }
+}
