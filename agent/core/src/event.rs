@@ -75,7 +75,6 @@ pub enum Action {
     Recovered,
     /// The master accepted the registration.
     Registered {
-        /// The agent id.
         agent_id: AgentId,
         /// The interval between the master's pings.
         ping_interval: Duration,
@@ -100,7 +99,6 @@ pub enum Action {
     /// The master and the agent have different operations under one sequence number. An operator
     /// must investigate.
     Discrepancy {
-        /// The sequence number.
         seq: Seq,
         /// The operation that the agent executed.
         local: OperationId,
@@ -175,7 +173,6 @@ pub enum Write {
 /// An executed order whose outcome the master has not acknowledged.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CompletedOrder {
-    /// The outcome.
     pub result: OrderResult,
     /// The operation; `None` in rows of checkpoint format 1.
     pub operation: Option<Operation>,
@@ -184,7 +181,6 @@ pub struct CompletedOrder {
 /// A volume whose directory cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnavailableVolume {
-    /// The volume.
     pub volume: Resource,
     /// The cause, for the operator.
     pub reason: String,
@@ -202,7 +198,6 @@ pub struct Removal {
 /// The result of checking one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeCheck {
-    /// The volume's key.
     pub key: VolumeKey,
     /// The record that the directory was checked against.
     pub record: VolumeRecord,

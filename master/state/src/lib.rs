@@ -129,7 +129,6 @@ pub struct State {
 /// The record that a leader writes at the start of its term.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderRecord {
-    /// The leader's id.
     pub master_id: MasterId,
     /// The leader's public address.
     pub advertise: String,

@@ -50,9 +50,7 @@ pub struct Settings {
 /// sends these before the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LaunchFacts {
-    /// The framework's traits.
     pub traits: FrameworkTraits,
-    /// The executor's kind.
     pub kind: ExecutorKind,
     /// The executor's shutdown grace period.
     pub shutdown_grace: Option<Duration>,
@@ -77,7 +75,6 @@ pub enum TaskEvent {
     SupervisorLost(ExecutorName),
     /// A custom executor opened its stream.
     Subscribed {
-        /// The executor.
         executor: ExecutorName,
         /// The unacknowledged tasks that it knows.
         tasks: Vec<TaskId>,
@@ -177,7 +174,6 @@ pub enum RunnerAction {
     Recover(ExecutorName, Box<ExecutorRow>, u64),
     /// Add a task group to a running executor.
     Add {
-        /// The executor.
         executor: ExecutorName,
         /// The tasks of the group.
         tasks: Vec<TaskInfo>,

@@ -47,11 +47,9 @@ const COMPLETED_EXECUTORS_MAX: usize = 150;
 /// The checkpointed frameworks, executors and tasks.
 #[derive(Debug, Clone, Default)]
 pub struct DurableTasks {
-    /// Frameworks.
     pub frameworks: BTreeMap<FrameworkId, FrameworkRow>,
     /// Executors, each with the number of its last processed supervisor event.
     pub executors: BTreeMap<ExecutorName, (ExecutorRow, u64)>,
-    /// Tasks.
     pub tasks: BTreeMap<TaskName, (TaskRow, StatusRow)>,
     /// The decoded facts of the launches among the intents.
     pub launch_facts: BTreeMap<Seq, LaunchFacts>,

@@ -80,7 +80,6 @@ impl fmt::Display for ExecutorKind {
 /// An executor that was launched.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecutorRow {
-    /// The kind of executor.
     pub kind: ExecutorKind,
     /// The framework's `ExecutorInfo`; `None` for a command executor.
     pub info: Option<ExecutorInfo>,

@@ -63,7 +63,6 @@ pub enum OpenError {
     Io {
         /// The file or directory.
         path: String,
-        /// The underlying error.
         source: std::io::Error,
     },
 }

@@ -131,7 +131,6 @@ impl Stored {
 pub struct StartRecord<'a> {
     /// The current content of the checkpoint.
     pub stored: &'a Stored,
-    /// This start's number.
     pub boot_counter: u64,
     /// The host's boot id.
     pub boot_id: &'a str,

@@ -77,7 +77,6 @@ pub struct Record {
     pub cursor: EventCursor,
     /// Wall time of the event's entry, for display.
     pub at: Timestamp,
-    /// The event.
     pub event: Event,
 }
 

@@ -41,7 +41,6 @@ use crate::allocator;
 /// Configuration of the leader.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// This master's identity.
     pub identity: MasterIdentity,
     /// Source of wall time, used for display.
     pub wall: WallClock,

@@ -78,7 +78,6 @@ pub(crate) struct Agents {
 /// A registered agent. Invariant: `total = fold(confirmed, pending)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Agent {
-    /// The agent's id.
     pub id: AgentId,
     /// Identifies the agent's work directory, to which all of this record belongs.
     pub checkpoint_id: CheckpointId,

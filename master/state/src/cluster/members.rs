@@ -17,7 +17,6 @@ use crate::{Moment, State};
 /// A pending or completed membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberOperation {
-    /// The id of the change.
     pub id: ChangeId,
     /// The requested change.
     pub change: MemberChange,

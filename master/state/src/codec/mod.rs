@@ -128,7 +128,6 @@ pub enum SnapshotError {
     /// The rows of a framework contradict each other.
     #[error("framework {framework_id}: {reason}")]
     FrameworkInconsistent {
-        /// The framework's id.
         framework_id: FrameworkId,
         /// Description of the inconsistency.
         reason: String,
@@ -136,7 +135,6 @@ pub enum SnapshotError {
     /// The rows of an agent contradict each other.
     #[error("agent {agent_id}: {reason}")]
     Inconsistent {
-        /// The agent's id.
         agent_id: AgentId,
         /// Description of the inconsistency.
         reason: String,

@@ -25,7 +25,6 @@ pub struct EdgeRequest {
     pub source: SourceAddr,
     /// The Mesos call name or the endpoint.
     pub call: SharedStr,
-    /// The outcome of the request.
     pub outcome: EdgeOutcome,
     /// Number of merged occurrences.
     pub times: u32,
@@ -55,7 +54,6 @@ pub enum EdgeOutcome {
     Refused {
         /// The HTTP status code.
         status: u16,
-        /// The error message.
         reason: SharedStr,
     },
     /// An authorized membership change started outside the state machine. If it fails, a `Refused`

@@ -73,7 +73,6 @@ pub enum Change {
     AgentSuperseded {
         /// The previous id.
         old: AgentId,
-        /// The new id.
         new: AgentId,
     },
     /// An agent exceeded its ping timeout.

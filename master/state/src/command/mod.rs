@@ -382,14 +382,12 @@ pub enum CommandKind {
     Token(Box<TokenCommand>),
     /// Bind an agent to the principal of its session, unless it is bound already.
     BindAgent {
-        /// The agent.
         agent_id: AgentId,
         /// The principal that it authenticated as.
         principal: Principal,
     },
     /// Move an agent to another principal.
     SetAgentPrincipal {
-        /// The agent.
         agent_id: AgentId,
         /// The new principal; none removes the binding.
         principal: Option<Principal>,

@@ -25,7 +25,6 @@ pub enum MoveCommand {
     Advance(MoveId),
     /// Record that the target has completed a pass. After the final pass, this is the switch.
     Copied {
-        /// The move.
         move_id: MoveId,
         /// The completed pass.
         pass: u32,
@@ -35,12 +34,7 @@ pub enum MoveCommand {
         bytes: u64,
     },
     /// End a move that an agent cannot complete.
-    Fail {
-        /// The move.
-        move_id: MoveId,
-        /// The error.
-        reason: String,
-    },
+    Fail { move_id: MoveId, reason: String },
     /// Destroy and unreserve what ended moves have left on an agent.
     Release(AgentId),
     /// Start, advance or end the drain of an agent.

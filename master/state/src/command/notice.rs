@@ -49,7 +49,6 @@ impl fmt::Display for Notice {
 pub struct OperationStatus {
     /// The framework-assigned operation id.
     pub framework_operation_id: OperationId,
-    /// The operation's state.
     pub state: FeedbackState,
     /// The reason for a failure or error.
     pub message: Option<String>,

@@ -16,7 +16,6 @@ use super::rejection::Rejection;
 pub struct Refusal {
     /// Its index in [`super::accept::parts`].
     pub position: usize,
-    /// The reason.
     pub cause: Cause,
 }
 

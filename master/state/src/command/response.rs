@@ -22,7 +22,6 @@ pub enum Response {
     Done,
     /// The agent is registered.
     Registered {
-        /// The agent's id.
         agent_id: AgentId,
         /// Whether the agent's disk matches the log.
         #[serde(rename = "standing")]
@@ -30,7 +29,6 @@ pub enum Response {
     },
     /// The operation is committed and will be sent to its agent.
     Accepted {
-        /// The operation's id.
         operation_id: OperationId,
         /// The target agent.
         agent_id: AgentId,
@@ -39,7 +37,6 @@ pub enum Response {
     },
     /// All operations of the transaction are committed and will be sent to their agents.
     Transacted {
-        /// The transaction's id.
         transaction_id: TransactionId,
         /// The ids of its operations, in order.
         operation_ids: Vec<OperationId>,
@@ -49,13 +46,9 @@ pub enum Response {
     /// The plan for a desired state is committed.
     Declared(Box<Report>),
     /// The move started.
-    MoveStarted {
-        /// The move's id.
-        move_id: MoveId,
-    },
+    MoveStarted { move_id: MoveId },
     /// The framework is subscribed.
     Subscribed {
-        /// The framework's id.
         framework_id: FrameworkId,
         /// Sequence number of this subscription.
         epoch: u64,
@@ -79,16 +72,10 @@ pub enum Response {
     Amended(AuditDiff),
     /// The purge started.
     #[serde(rename = "Purging")]
-    PurgeStarted {
-        /// The purge's id.
-        purge_id: PurgeId,
-    },
+    PurgeStarted { purge_id: PurgeId },
     /// The membership change was recorded.
     #[serde(rename = "Changing")]
-    MemberChangeAccepted {
-        /// The id of the change.
-        change_id: ChangeId,
-    },
+    MemberChangeAccepted { change_id: ChangeId },
     /// The orders that leases and purges issued. The command does not name them, so the audit log
     /// reads them from here.
     Reclaimed(Vec<ReclaimOrder>),

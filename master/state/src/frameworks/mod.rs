@@ -48,7 +48,6 @@ pub(crate) struct Frameworks {
 /// A framework known to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Framework {
-    /// The framework's id.
     pub id: FrameworkId,
     /// The info from the last SUBSCRIBE or UPDATE_FRAMEWORK.
     pub info: Arc<FrameworkInfo>,

@@ -52,7 +52,6 @@ pub struct DryRun {
 /// The change that a request would make to one agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentChange {
-    /// The affected agent.
     pub agent_id: AgentId,
     /// The agent's current resource version, for use in `If-Match`.
     pub resource_version: u64,

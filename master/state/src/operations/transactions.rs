@@ -22,7 +22,6 @@ use crate::{Moment, State};
 /// The record of a transaction, kept as long as any of its operations is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionRecord {
-    /// The transaction's id.
     pub transaction_id: TransactionId,
     /// The principal that requested the transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -57,7 +57,6 @@ pub enum ItemKind {
 pub struct ItemName {
     /// Its list.
     pub kind: ItemKind,
-    /// Its role.
     pub role: Role,
     /// Its id or name.
     pub name: String,
@@ -73,7 +72,6 @@ impl fmt::Display for ItemName {
 /// The result for one item.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ItemReport {
-    /// The item.
     pub name: ItemName,
     /// The kind of change.
     pub change: ItemChange,

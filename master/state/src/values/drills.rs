@@ -12,7 +12,6 @@ use thiserror::Error;
 pub struct DrillCommand {
     /// The number that the drill has chosen for itself.
     pub id: u32,
-    /// The step.
     pub step: DrillStep,
 }
 
@@ -52,7 +51,6 @@ impl fmt::Display for DrillCommand {
 pub enum DrillLogCommand {
     /// Record a runner's result.
     Report {
-        /// The drill's number.
         id: u32,
         /// `Passed`, `Failed` or `Skipped`.
         outcome: DrillOutcome,

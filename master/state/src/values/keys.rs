@@ -124,7 +124,6 @@ impl fmt::Display for KeyQuota {
 /// The size of a set of keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KeyUsage {
-    /// Number of keys.
     pub keys: u64,
     /// The encoded size of their entries.
     pub bytes: u64,

@@ -171,7 +171,6 @@ pub type Outcome = Result<(), MembershipError>;
 /// The cluster-wide name of a task. Task ids are unique only within a framework.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TaskName {
-    /// The task's framework.
     pub framework_id: FrameworkId,
     /// The framework-assigned task id.
     pub task_id: TaskId,

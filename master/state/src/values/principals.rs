@@ -12,7 +12,6 @@ use thiserror::Error;
 /// A change to one principal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrincipalUpdate {
-    /// The principal.
     pub name: Principal,
     /// The change.
     pub action: PrincipalAction,

@@ -149,7 +149,6 @@ pub struct ReclaimOrder {
     pub purge_id: Option<PurgeId>,
     /// The principal that started the purge.
     pub principal: Option<Principal>,
-    /// The operation's id.
     pub operation_id: OperationId,
     /// The DESTROY or UNRESERVE operation.
     pub operation: Operation,

@@ -11,7 +11,6 @@ use thiserror::Error;
 /// A change to the record of one role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TeamUpdate {
-    /// The role.
     pub role: Role,
     /// The new record, or `None` to remove it.
     pub team: Option<Team>,

@@ -34,7 +34,6 @@ pub struct Token {
 /// A host's request to use a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenUse {
-    /// The token.
     pub id: String,
     /// The hash of the presented secret.
     pub digest: String,

@@ -28,7 +28,6 @@ pub struct ServiceVersion {
     pub applied_at: Option<Timestamp>,
     /// The caller.
     pub principal: Option<Principal>,
-    /// The definition.
     pub definition: Arc<Definition>,
 }
 

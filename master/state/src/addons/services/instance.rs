@@ -14,7 +14,6 @@ use super::{Abandoned, Service};
 pub struct InstanceId<'a> {
     /// The service's name.
     pub service: &'a str,
-    /// The instance's index.
     pub index: u32,
 }
 
@@ -51,7 +50,6 @@ pub enum Intent {
 #[derive(Debug, Clone, Copy)]
 pub struct InstanceRecord<'a> {
     service: &'a Service,
-    /// The instance's id.
     pub id: InstanceId<'a>,
     /// Whether it should run.
     pub intent: Intent,

@@ -151,7 +151,6 @@ pub struct Discarded {
     pub checkpoint_id: CheckpointId,
     /// The volume's role.
     pub role: Role,
-    /// The volume's id.
     pub volume_id: VolumeId,
 }
 

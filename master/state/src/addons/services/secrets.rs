@@ -35,7 +35,6 @@ pub struct Secret {
     pub id: SecretId,
     /// Starts at 1, and increases with each new value.
     pub version: u64,
-    /// The value.
     pub value: Encrypted,
     /// Whether the value is UTF-8 without NUL.
     pub is_text: bool,

@@ -82,14 +82,12 @@ pub enum Comparison {
     Admit,
     /// The agent matches its record, so no log entry is needed.
     Unchanged {
-        /// The agent's id.
         agent_id: AgentId,
         /// Whether the agent's disk matches the log.
         sync_status: SyncStatus,
     },
     /// The agent has only executed more orders, so an ordinary confirmation is enough.
     Confirm {
-        /// The agent's id.
         agent_id: AgentId,
         /// The last order that the agent executed.
         upto: Seq,

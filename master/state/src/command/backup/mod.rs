@@ -39,13 +39,11 @@ pub enum BackupCommand {
     Advance(JobId),
     /// From the leader: record the end of a pass.
     Report {
-        /// The job.
         job_id: JobId,
         /// The pass that has ended.
         pass: u32,
         /// The agent's boot counter at the time of its report.
         boot_counter: u64,
-        /// The result.
         outcome: Box<PassOutcome>,
         /// For a stored backup, the other connected agents that should read it back, best first.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -57,7 +55,6 @@ pub enum BackupCommand {
         instance: String,
         /// The job and the pass in the agent's work.
         work: (u64, u32),
-        /// The failure.
         error: Option<Box<JobError>>,
     },
 }
@@ -137,7 +134,6 @@ pub enum JobAction {
     },
     /// Remove backups of one repository.
     Delete {
-        /// The backups.
         backups: BTreeSet<JobId>,
         /// Whether they only leave the list. The job is then finished at once.
         keeps_data: bool,
@@ -155,7 +151,6 @@ pub enum JobAction {
 pub struct RestoreRequest {
     /// The instance's index.
     pub index: u32,
-    /// The data.
     pub source: DataSource,
     /// The agent for the new volumes. `None` is the instance's own in a restore, and else the one
     /// with the most free disk.

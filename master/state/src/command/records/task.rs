@@ -22,7 +22,6 @@ use crate::values::KillRequest;
 /// The flat form of a task, used at launch and in snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskRow {
-    /// The task's framework.
     pub framework_id: FrameworkId,
     /// The framework-assigned task id.
     pub task_id: TaskId,
@@ -77,7 +76,6 @@ pub struct Task {
 /// The fields that the instances of a service usually share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskDefinition {
-    /// The tasks' framework.
     pub framework_id: FrameworkId,
     /// The tasks' executor. `None` for command tasks.
     pub executor_id: Option<ExecutorId>,

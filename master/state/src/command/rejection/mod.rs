@@ -123,7 +123,6 @@ pub enum Rejection {
     VolumesGuarded {
         /// The target agent.
         agent_id: AgentId,
-        /// The affected volumes.
         volumes: Vec<Resource>,
         /// The safeguard that blocks the request.
         guard: SafeguardKind,
@@ -211,10 +210,7 @@ pub enum Rejection {
     },
     /// A transaction is empty or has too many operations.
     #[error("transaction has {operations} operations, must have 1 to {TRANSACTION_OPERATIONS_MAX}")]
-    TransactionSize {
-        /// Number of operations.
-        operations: u64,
-    },
+    TransactionSize { operations: u64 },
     /// One operation of a transaction was rejected, and with it the whole transaction.
     #[error("operation {position} of the transaction: {rejection}")]
     Member {
@@ -248,7 +244,6 @@ pub enum Rejection {
     Reconcile {
         /// The target agent.
         agent_id: AgentId,
-        /// The detailed reason.
         refusal: ReconcileRefusal,
     },
     /// The agent may not register.
@@ -259,37 +254,26 @@ pub enum Rejection {
     Framework {
         /// The calling framework.
         framework_id: FrameworkId,
-        /// The detailed reason.
         refusal: FrameworkRefusal,
     },
     /// A quota update was rejected.
     #[error("quota of role '{role}': {refusal}")]
-    Quota {
-        /// The affected role.
-        role: Role,
-        /// The detailed reason.
-        refusal: QuotaRefusal,
-    },
+    Quota { role: Role, refusal: QuotaRefusal },
     /// A command on a service was rejected.
     #[error("service '{name}' {refusal}")]
     Service {
         /// The service's name.
         name: String,
-        /// The detailed reason.
         refusal: ServiceRefusal,
     },
     /// A join token was refused.
     #[error("{refusal}")]
-    Token {
-        /// The detailed reason.
-        refusal: TokenRefusal,
-    },
+    Token { refusal: TokenRefusal },
     /// A change to a principal was rejected.
     #[error("principal '{name}' {refusal}")]
     Principal {
         /// The principal.
         name: String,
-        /// The detailed reason.
         refusal: PrincipalRefusal,
     },
     /// A team's record or quota refuses a command.
@@ -297,37 +281,24 @@ pub enum Rejection {
     Team {
         /// The team's role.
         role: Role,
-        /// The detailed reason.
         refusal: TeamRefusal,
     },
     /// A command on a secret was rejected.
     #[error("secret {id} {refusal}")]
-    Secret {
-        /// The secret.
-        id: SecretId,
-        /// The detailed reason.
-        refusal: SecretRefusal,
-    },
+    Secret { id: SecretId, refusal: SecretRefusal },
     /// A live drill may not start or go on.
     #[error("{refusal}")]
-    Drill {
-        /// The detailed reason.
-        refusal: DrillRefusal,
-    },
+    Drill { refusal: DrillRefusal },
     /// The agent cannot be reactivated or drained.
     #[error("agent {agent_id} {refusal}")]
     Activation {
         /// The target agent.
         agent_id: AgentId,
-        /// The detailed reason.
         refusal: ActivationRefusal,
     },
     /// A maintenance update was rejected.
     #[error("maintenance: {refusal}")]
-    Maintenance {
-        /// The detailed reason.
-        refusal: MaintenanceRefusal,
-    },
+    Maintenance { refusal: MaintenanceRefusal },
     /// The command would have broken an invariant, which indicates a bug. The state is unchanged.
     #[error("fault at index {index}: {what}")]
     Fault {

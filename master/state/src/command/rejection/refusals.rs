@@ -155,7 +155,6 @@ pub enum RegistrationRefusal {
     OtherCluster {
         /// The agent's cluster.
         theirs: ClusterId,
-        /// This cluster.
         ours: ClusterId,
     },
     /// The agent's fence has a higher incarnation than this log.

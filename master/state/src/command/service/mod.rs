@@ -27,7 +27,6 @@ use crate::command::{Code, Message};
 /// A change to one service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceCommand {
-    /// The service's name.
     pub name: String,
     /// The role that the service had when the caller was authorized. A request is rejected if the
     /// service now has another.

@@ -67,7 +67,6 @@ impl Program {
 pub struct File {
     /// A normalized path without `..`: relative to the sandbox, or absolute in an image.
     pub path: String,
-    /// The file's content.
     pub content: Content,
     /// The permission bits. `None` is 0600 for a secret, and otherwise 0644.
     pub mode: Option<u32>,

@@ -43,7 +43,6 @@ pub enum ServiceRefusal {
     MayStillRun {
         /// The instance's name.
         instance: String,
-        /// The agent's id.
         agent: String,
     },
     /// The service's framework cannot be torn down.

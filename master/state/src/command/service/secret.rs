@@ -51,7 +51,6 @@ pub struct Encrypted {
 pub enum SecretCommand {
     /// Create a secret, or change its value and update the services that use it.
     Set {
-        /// The secret.
         id: SecretId,
         /// The new value.
         value: Encrypted,

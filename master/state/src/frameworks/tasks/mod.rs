@@ -95,7 +95,6 @@ impl fmt::Display for Task {
 /// An executor other than a command executor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Executor {
-    /// The executor's framework.
     pub framework_id: FrameworkId,
     /// The executor's definition, including its own resources.
     pub info: ExecutorInfo,

@@ -25,7 +25,6 @@ use crate::{Moment, State};
 /// The record of a running or recently ended purge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Purge {
-    /// The purge's id.
     pub id: PurgeId,
     /// The resources that the purge selects.
     pub scope: Scope,

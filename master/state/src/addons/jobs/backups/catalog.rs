@@ -42,9 +42,7 @@ pub struct Backup {
     /// service's `keep` applies to it. `None` if a scan found it, or if it was spared below
     /// `level::ONE_VIEW`.
     pub framework_id: Option<FrameworkId>,
-    /// Its repository.
     pub repository: Repository,
-    /// Its snapshot.
     pub snapshot: Snapshot,
     /// The names of its volumes.
     pub volumes: BTreeSet<String>,

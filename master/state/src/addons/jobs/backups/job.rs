@@ -16,7 +16,6 @@ use crate::command::backup::{JobError, JobId};
 /// A running or recently ended job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// The job's id.
     pub id: JobId,
     /// Its purpose.
     pub kind: JobKind,

@@ -39,7 +39,6 @@ const COPY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The record of a running or recently ended move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The move's id.
     pub id: MoveId,
     /// Its parameters.
     pub request: MoveRequest,
