@@ -77,11 +77,15 @@ pub(super) fn random_id() -> CheckpointId {
 /// a refused start leaves the work directory unchanged, apart from a completed import from Mesos.
 pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered, RunError> {
     let started_at = Instant::now();
+    // 1. Read the checkpoint without changing it. Its id identifies the agent to the masters, so
+    // only a work directory without one gets a new id.
     let work_dir = &prepare_work_dir(config)?;
     let stored = Checkpoint::inspect(work_dir)?.unwrap_or_else(|| Stored::fresh(random_id()));
     let config = &mesos::resume(config, work_dir, stored.origin.as_ref())?;
     progress.expect(stored.durable.volumes.len());
     progress.step();
+    // 2. Describe the machine. The last start is the reference, so that an upgrade, a slightly
+    // different capacity or a disk that is mounted late does not change the agent's identity.
     let last = stored.last_start.as_ref().map(|(_, info)| info);
     let config = &super::literal::choose(config, last)?;
     let known = last.map_or(&[][..], |info| &info.resources);
@@ -90,12 +94,14 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let info = describe_agent(config, declared);
     let boot_id = detect::boot_id(config);
     let path = checkpoint::path_of(work_dir);
-    // This comes first, because the other refusal promises a start after a reboot.
+    // 3. Check that the reservations and volumes still fit, and that the flags may change.
+    // The fit comes first, because the other refusal promises a start after a reboot.
     let total = apply_to_declared(&stored, &info, &path)?;
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
     let mut isolation = probe_isolation(config, work_dir, &info)?;
 
-    // All checks have passed; writes start here.
+    // 4. Record the start. This is the first write. The boot counter is durable before any
+    // registration, so the masters can tell a restart from a reconnect.
     disks::make_roots(work_dir, &info.resources)?;
     let checkpoint = Checkpoint::open(work_dir, &stored.checkpoint_id)?;
     let boot_counter = stored.boot_counter + 1;
@@ -114,11 +120,14 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     if boot_counter == 1 && origin.is_none() {
         log_new_agent(work_dir);
     }
+    // 5. Stop unrecorded processes, which could otherwise write to a volume beside its next user.
     stop_unknown(work_dir, &isolation, &durable)?;
     durable.agent_id.take_if(|_| forgets_agent_id);
     if let Some(cluster_id) = &config.join_cluster {
         join_cluster(cluster_id, &mut durable, &checkpoint)?;
     }
+    // 6. Check each volume against its record. A missing directory makes the volume unavailable. It
+    // is not created again, because a task would then start on empty data.
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root))
             .with_enforcement(config.volume_enforcement.clone());
@@ -135,6 +144,8 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let resolves_names = isolation.resolver.is_some();
     let launch_context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);
     let settings = Settings { resolves_names, ..settings(config, rand::rng().random()) };
+    // 7. Build the core. On its first event, it replays the orders that a crash interrupted and
+    // looks for its executors. The agent registers only after that.
     decode_launch_facts(&mut durable);
     Ok(Recovered {
         core: Core::new(identity, settings, durable, total, unavailable),
@@ -178,9 +189,11 @@ fn check_volumes(
     checkpoint: &Checkpoint,
     progress: &Progress,
 ) -> Result<BTreeMap<VolumeKey, UnavailableVolume>, RunError> {
+    // This comes first, so that a dropped DESTROY does not exempt its volume from the last check.
     let is_stale = |volume: &Resource, seq| volumes.is_created_after(volume, seq);
     drop_stale_intents(is_stale, durable, checkpoint)?;
     copies::stamp(work_dir, volumes, total, durable, checkpoint)?;
+    // A reboot or a restore can change device and inode numbers, which the last check compares.
     refresh_records(volumes, total, durable, checkpoint)?;
     volumes.count_leftovers();
     let check = |volume: &Resource, record: &VolumeRecord| volumes.verify(volume, record);

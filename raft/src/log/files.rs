@@ -38,9 +38,12 @@ pub(crate) fn open<M: Machine>(
     let database = database::open(disk, path)?;
     let (segments, checkpoint, records) = match rows::read_checkpoint(&database, path)? {
         Some(mut checkpoint) => {
+            // The database lags behind the journal. The groups after its checkpoint may hold votes
+            // and entries that were acknowledged, so damage there stops the start.
             let segments = Segments::open(disk, path, journal_bytes)?;
             let (records, last) = segments.tail(&checkpoint)?;
             checkpoint.applied = last;
+            // With new generations, no byte left in the segments is read as a new group.
             checkpoint.recycle_all();
             (segments, checkpoint, records)
         }
@@ -49,10 +52,13 @@ pub(crate) fn open<M: Machine>(
             return Err(corrupt(path, "it has no checkpoint for the existing journal"));
         }
         None => {
+            // A first start, one that a crash interrupted, or a log from before the journal.
             let (segments, checkpoint) = Segments::create(disk, path, journal_bytes)?;
             (segments, checkpoint, Vec::new())
         }
     };
+    // One synced transaction stores the records and the new checkpoint. A crash before it repeats
+    // the replay, and no segment is overwritten until after it.
     rows::apply(&database, &records, &checkpoint, Durability::Immediate).map_err(io)?;
     let mut stored = rows::read::<M>(&database, path)?;
     if let Some(identity) = &mut stored.identity

@@ -185,6 +185,8 @@ impl Segments {
         &self,
         checkpoint: &JournalCheckpoint,
     ) -> Result<Tail, StartError> {
+        // 1. Check that the files belong together. Replaying onto another database, or onto an
+        // older copy of this one, would leave a gap in the log.
         let mut contents = Vec::new();
         for (slot, segment) in self.files.iter().enumerate() {
             let bytes = segment.read()?;
@@ -198,6 +200,8 @@ impl Segments {
         {
             return Err(corrupt(&self.log, "it is older than its journal"));
         }
+        // 2. Collect consecutive groups. A segment that has lost its end has no gap, so the
+        // watermark must confirm that no later group was synced.
         let (records, last, damage) = match recovery::tail(&contents, checkpoint) {
             Ok((records, last)) => (
                 records,
@@ -212,6 +216,7 @@ impl Segments {
         };
         // Truncation explains any other damage, and without a watermark it is the only sign of it.
         let damage = self.check_truncated().or(damage);
+        // 3. Report a torn last write. Nothing shows that it was synced, so it is dropped.
         let torn_slot = (0..SEGMENTS).find(|&slot| {
             let generation = checkpoint.generations[slot];
             frame::has_torn_group(&contents[slot], checkpoint.journal, generation, last + 1)

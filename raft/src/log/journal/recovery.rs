@@ -28,10 +28,12 @@ pub(super) fn tail(
     let (mut found, mut records) = (Vec::new(), Vec::new());
     for (slot, image) in segments.iter().enumerate() {
         for frame in frame::frames(image, checkpoint.journal) {
+            // The database stores a generation before any frame uses it.
             if frame.generation > newest {
                 let reason = "it is newer than the log database, which is an old copy".to_owned();
                 return Err(Damage { slot, reason, intact: None });
             }
+            // Segments are reused without being cleared. Older frames are already in the database.
             if frame.generation == checkpoint.generations[slot] {
                 found.push((slot, frame));
             }
@@ -43,6 +45,7 @@ pub(super) fn tail(
     for (mut slot, frame) in found {
         let next = last + 1;
         let reason = match frame.kind {
+            // The database already has this group.
             Kind::Group if frame.sequence <= checkpoint.applied => continue,
             Kind::Group if frame.sequence == next => {
                 match frame::records(&segments[slot], &frame) {
@@ -54,6 +57,7 @@ pub(super) fn tail(
                     Err(error) => error.to_string(),
                 }
             }
+            // This group was written after the missing one was synced, so that is no torn write.
             Kind::Group => {
                 // A gap before the first frame of a segment is at the end of the other one.
                 if frame.payload.start == frame::HEADER_BLOCK_BYTES + frame::FRAME_HEADER_BYTES {
@@ -64,6 +68,7 @@ pub(super) fn tail(
                     frame.sequence
                 )
             }
+            // The last group has no successor. Its seal gives the same proof.
             Kind::Seal if frame.sequence > last => {
                 format!("group {next} was synced but is damaged")
             }

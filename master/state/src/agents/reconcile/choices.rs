@@ -73,22 +73,28 @@ impl State {
         choices: &[Choice],
     ) -> Result<Vec<Effect>, Rejection> {
         let refuse = |refusal| Rejection::Reconcile { agent_id: agent_id.clone(), refusal };
+        // The operator chose for one state of the disk. If the agent has reported another since, or
+        // a difference has no choice, nothing is guessed.
         let choice_set = ChoiceSet::new(choices);
         choice_set.check(&self.known_agent(agent_id)?.status, disk_state).map_err(refuse)?;
         let level = self.level;
         let agent = self.agent_mut(agent_id).expect("looked up above");
         let settled = agent.adopt_disk_state(&choice_set, disk_state);
+        // Conditional writes that were based on the old resources must fail.
         agent.bump_version(now.index);
         let settled = agent.set_settled_at(settled, now.wall, level);
         let is_in_sync = agent.status == AgentStatus::Registered;
         let mut effects = vec![Effect::Change(Change::AgentUpdated(agent_id.clone()))];
         effects.extend(self.record_settled(settled));
         let agent = self.agent_mut(agent_id).expect("looked up above");
+        // Forgetting what a task uses would let the same resources be offered twice.
         let objects = agent.used_but_missing();
         if !objects.is_empty() {
             return Err(refuse(ReconcileRefusal::InUse { objects }));
         }
+        // The agent must learn its new sequence number, or send its total for the next round.
         effects.push(Effect::Resync(agent_id.clone()));
+        // Orders can be numbered only once both sides agree on the sequence.
         if is_in_sync {
             let context = OrderContext {
                 now,
@@ -208,12 +214,16 @@ impl Agent {
         }
         // After a restore, all pending orders were decided without knowing the agent's disk.
         let decided = if self.is_unreconciled() { self.last_issued() } else { self.confirmed_seq };
+        // Continue above every number that either side has used, so that none names two orders.
         let upto = decided.max(disk_state.applied_seq);
         let mut settled = self.fail_upto(upto);
         self.confirmed_seq = upto;
         self.next_seq = self.next_seq.max(upto.next());
         self.status = AgentStatus::Registered;
+        // Until the agent hears of this, it registers with its old number. Remembering that state
+        // keeps it from counting as regressed again.
         self.adopted = Some(Box::new(disk_state));
+        // Later orders were checked against the old resources. Those that no longer fit fail.
         settled.extend(self.refold(confirmed, &[]));
         settled
     }

@@ -105,6 +105,7 @@ impl State {
         let agent = self
             .agent_mut(agent_id)
             .ok_or_else(|| Rejection::UnknownAgent { agent_id: agent_id.clone() })?;
+        // The agent may have registered again since the proposal. An outdated total is dropped.
         let status = match &agent.status {
             AgentStatus::Registered => return Ok((Response::Done, Vec::new())),
             AgentStatus::Regressed(regression) => {
@@ -121,6 +122,7 @@ impl State {
                 AgentStatus::Diverged(Box::new(Divergence { foreign, missing, held: disk_state }))
             }
         };
+        // A repeated report raises no second alarm.
         if agent.status == status {
             return Ok((Response::Done, Vec::new()));
         }

@@ -32,7 +32,7 @@
 //!
 //! Any accepted registration also makes an absent agent present again, which needs a log entry.
 //!
-//! After a restore, `state/restore/` has further reasons for which an agent is DIVERGED.
+//! After a restore, `addons/restore/` has further reasons for which an agent is DIVERGED.
 //!
 //! - `difference.rs`: computes and records the differing objects
 //! - `choices.rs`: applies an operator's resolution
@@ -129,15 +129,19 @@ pub(crate) enum IdChange {
 /// Compares a registration with the log.
 #[must_use]
 pub fn compare(state: &State, registration: &Registration) -> Comparison {
+    // Sequence numbers and digests can be compared only within one cluster's history.
     if let Some(refusal) =
         check_cluster(state, registration).or_else(|| check_declared(registration))
     {
         return Comparison::Refuse(refusal);
     }
+    // The work directory identifies the agent, because an agent can discard its id. Frameworks were
+    // told that a gone agent's tasks have ended, so it must not return.
     if let Some(gone) = state.gone_agent_by_checkpoint(&registration.checkpoint_id) {
         let agent_id = gone.agent_id.clone();
         return Comparison::Refuse(RegistrationRefusal::Gone { agent_id });
     }
+    // A garbage-collected agent keeps its id. Compare with the record that `apply` would restore.
     let rebuilt = state.rebuild_forgotten(PLACEHOLDER_MOMENT, registration);
     let Some(known) = rebuilt.as_ref().or(state.agent_by_checkpoint(&registration.checkpoint_id))
     else {
@@ -184,6 +188,7 @@ fn check_cluster(state: &State, registration: &Registration) -> Option<Registrat
         let theirs = fence.cluster_id.clone();
         return Some(RegistrationRefusal::OtherCluster { theirs, ours: ours.clone() });
     }
+    // The agent has followed masters that were restored since, so these are the replaced ones.
     (fence.incarnation > state.incarnation()).then(|| RegistrationRefusal::NewerIncarnation {
         theirs: fence.incarnation.0,
         ours: state.incarnation().0,
@@ -191,6 +196,7 @@ fn check_cluster(state: &State, registration: &Registration) -> Option<Registrat
 }
 
 fn compare_new(state: &State, registration: &Registration) -> Comparison {
+    // An unknown agent that has executed orders got them from entries that this log lacks.
     if registration.applied_seq > Seq(0) {
         if state.admits_ahead(registration) {
             return Comparison::Admit;
@@ -201,6 +207,7 @@ fn compare_new(state: &State, registration: &Registration) -> Comparison {
             given: last_issued,
         });
     }
+    // Without any order, it can hold only what it declares.
     if declared_resources(registration).has_digest(registration.resources_digest) {
         Comparison::Admit
     } else {
@@ -214,11 +221,14 @@ fn declared_resources(registration: &Registration) -> Resources {
 
 fn classify(known: &Agent, registration: &Registration, found: Reregistration) -> Comparison {
     let agent_id = known.id.clone();
+    // Choose the cheapest outcome. After a failover all agents register at once, and most need no
+    // log entry at all.
     let is_kept =
         found.id_change == IdChange::Keep && found.process_diff.is_empty() && !known.is_awaited();
     if is_kept && *found.agent == *known {
         return Comparison::Unchanged { agent_id, sync_status: known.status.sync_status() };
     }
+    // A confirmation carries only outcomes. Any other change needs the whole registration logged.
     let has_same_info = found.agent.info == known.info
         && found.agent.boot_counter == known.boot_counter
         && found.agent.unavailable == known.unavailable
@@ -247,17 +257,24 @@ fn compare_known(
     if is_ahead && !is_diverged && !state.admits_ahead(registration) {
         return Err(RegistrationRefusal::AheadOfLog { applied_seq, given: last_issued });
     }
+    // 1. Compare the sequence numbers. The work is done on a copy, because this is also a query.
     let mut agent = known.clone();
     let (mut found, mut settled) = (Vec::new(), Vec::new());
+    // A confirmed order was durable, so an agent that lacks one has an older copy of its disk. The
+    // exception is an agent whose number a reconciliation has just raised.
     let awaits_adoption = is_adoption_pending(known, registration);
     let is_regressed = applied_seq < known.confirmed_seq && !awaits_adoption;
     if is_ahead {
+        // If the unknown orders left the resources as the log has them, only the numbers must catch
+        // up. New orders with used numbers would be skipped as repeats.
         if agent.matches_record(registration) {
             agent.continue_sequence(applied_seq, registration);
         } else {
             found.push(Code::AheadOfLog(applied_seq, last_issued));
         }
     } else if !is_regressed && !awaits_adoption {
+        // The usual case: the agent has executed some of the pending orders, or none. A number
+        // alone confirms nothing, because restored masters may have reused it.
         match operation_mismatch(known, registration) {
             Some(mismatch) => found.push(mismatch),
             None => {
@@ -268,6 +285,8 @@ fn compare_known(
             }
         }
     }
+    // 2. Compare the resources. The agent's digest covers what it declares now, so rebase first.
+    // After an earlier finding, the digests are expected to differ.
     rebase(&mut agent, registration)?;
     if !is_regressed
         && found.is_empty()
@@ -276,6 +295,8 @@ fn compare_known(
         found.push(Code::OtherDigest(applied_seq));
     }
     found.extend(known.divergence_after_restore(registration));
+    // 3. Decide the status. Either side may hold the only record of a volume, so a finding repairs
+    // nothing, and the agent waits for an operator.
     agent.status = if is_regressed {
         found.push(Code::BehindLog(applied_seq, known.confirmed_seq));
         regressed_status(&known.status, applied_seq)
@@ -288,6 +309,7 @@ fn compare_known(
             AgentStatus::Registered | AgentStatus::Regressed(_) => AgentStatus::diverged(),
         }
     };
+    // 4. Copy the facts that only the agent knows. Equal values keep their shared allocation.
     let id_change = id_change(known, registration);
     if *agent.info != registration.info {
         agent.info = Arc::new(registration.info.clone());
@@ -308,6 +330,7 @@ fn compare_known(
         is_changed.then(|| Code::AgentFindings(known.id.clone(), found))
     };
     let old_id = known.id.clone();
+    // 5. Compare the processes. Tasks belong to their frameworks' records, so `apply` ends them.
     let process_diff = ProcessDiff::new(state, known, registration);
     Ok(Reregistration { agent: Box::new(agent), old_id, id_change, settled, alarm, process_diff })
 }

@@ -36,6 +36,7 @@ impl ProcessDiff {
 
     /// Finds the processes that the agent does not report although it has executed their launch.
     pub(super) fn new(state: &State, known: &Agent, registration: &Registration) -> Self {
+        // A launch with a higher number is still on its way, so its absence means nothing.
         let executed = known.confirmed_seq.max(registration.applied_seq);
         let reported: BTreeSet<(&FrameworkId, &TaskId)> =
             registration.tasks.iter().map(|task| (&task.framework_id, &task.task_id)).collect();
@@ -47,6 +48,7 @@ impl ProcessDiff {
             .executors
             .iter()
             .filter(|(name, executor)| executor.launch <= executed && !running.contains(name));
+        // A stopping process keeps its volumes in use until the agent shows that it has ended.
         let live: BTreeSet<TaskName> = live_tasks(registration).collect();
         let stopped = known.stopping.iter().filter(|(process, entry)| {
             let is_running = match process {
