@@ -15,7 +15,8 @@ const RELEASED_FLAGS: &str = concat!(
     include_str!("../data/release-28d7c57/flags.txt"),
     include_str!("../data/release-604c3a8e/flags.txt"),
     include_str!("../data/release-7a9f6a56/flags.txt"),
-    include_str!("../data/release-aa4a335e/flags.txt")
+    include_str!("../data/release-aa4a335e/flags.txt"),
+    include_str!("../data/release-ff94c85b/flags.txt")
 );
 const GUIDE: &str = "docs/operate/alerts.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";
@@ -97,7 +98,7 @@ fn read_page(page: &str) -> (String, Flags) {
 }
 
 /// All files below a folder.
-fn files(folder: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

@@ -1,5 +1,5 @@
 """Runs a released binary as a cluster with TLS and ACLs, and archives its data. Shared by
-`pin-restores` and `pin-teams`."""
+`pin-restores`, `pin-teams` and `pin-declared`."""
 
 import argparse
 import hashlib
@@ -84,11 +84,15 @@ class Cluster:
         subprocess.run(command, env=self.environment, check=False)
 
     def wait_for_agents(self, count: int) -> None:
-        until("the agents", lambda: sum(it["active"] for it in self.read("agent list")) == count)
+        def count_active() -> int:
+            # An agent that is just registering may be listed without this key.
+            return sum(it.get("active", False) for it in self.read("agent list"))
 
-    def create(self) -> None:
+        until("the agents", lambda: count_active() == count)
+
+    def create(self, flags: str = "") -> None:
         hosts = f"--masters {','.join(MASTERS)} --agents {AGENT}"
-        self.cli(f"init --in-place --out cluster --port {self.port} {hosts}")
+        self.cli(f"init --in-place --out cluster --port {self.port} {hosts} {flags}")
         for config in Path("cluster/hosts").glob("*/master.toml"):
             text = config.read_text().replace(f":{self.port + 1000}", f":{self.peer_port}")
             config.write_text(f'{text}peer-listen = "{config.parent.name}:{self.peer_port}"\n')

@@ -3,8 +3,13 @@
 //!
 //! - `restores.rs`: the same for release 7a9f6a56, whose cluster has TLS and ACLs
 //! - `teams.rs`: the same for release aa4a335e, with a team's record and a waiting `leave`
-//! - `secured.rs`: runs the clusters of those two
+//! - `declared.rs`: the same for release ff94c85b, with declared volumes and a moved reservation
+//! - `secured.rs`: runs the clusters of those three
+//! - `exchanges.rs`: replays a release's HTTP requests, whose answers `pattern.rs` compares
 
+mod declared;
+mod exchanges;
+mod pattern;
 mod restores;
 mod secured;
 mod teams;

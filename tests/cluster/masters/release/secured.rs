@@ -123,6 +123,11 @@ impl Pinned {
         path.to_str().unwrap().to_owned()
     }
 
+    /// Reads a file of the unpacked archive.
+    pub(super) fn read(&self, path: &str) -> String {
+        fs::read_to_string(self.folder.path().join(path)).expect(path)
+    }
+
     fn output(&self, line: &str) -> Output {
         let mut command = command(&line.split(' ').collect::<Vec<_>>());
         command.env("HOLDFAST_MASTER", self.cluster.masters().join(","));
