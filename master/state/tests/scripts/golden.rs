@@ -2,31 +2,42 @@
 //! commands, each followed by `---` and the expected output. `HOLDFAST_RECORD=1` rewrites the
 //! output; re-record only changes that you can explain.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+pub(crate) fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts").join(name)
+}
+
+/// Returns the path and the text of each script in `folder`, by name.
+pub(crate) fn scripts(folder: &str) -> BTreeMap<PathBuf, String> {
+    let paths = fs::read_dir(path(folder)).unwrap().map(|entry| entry.unwrap().path());
+    let scripts: BTreeMap<_, _> =
+        paths.map(|it| (it.clone(), fs::read_to_string(it).unwrap())).collect();
+    assert!(!scripts.is_empty(), "no script in {folder}");
+    scripts
+}
+
 /// Runs every script in `folder` with a fresh runner, which maps a script line to its output.
 pub(crate) fn run_all<P: FnMut(&str) -> Vec<String>>(folder: &str, new_runner: impl Fn() -> P) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts").join(folder);
-    let mut scripts: Vec<PathBuf> =
-        fs::read_dir(&root).unwrap().map(|entry| entry.unwrap().path()).collect();
-    scripts.sort();
-    assert!(!scripts.is_empty(), "no script in {}", root.display());
-    let is_recording = std::env::var_os("HOLDFAST_RECORD").is_some();
-    let mut mismatches = Vec::new();
-    for path in scripts {
-        let script = fs::read_to_string(&path).unwrap();
-        let actual = run_script(&script, new_runner());
-        if actual == script {
-            continue;
-        }
-        if is_recording {
-            fs::write(&path, actual).unwrap();
-        } else {
-            mismatches.push(format!("{}: {}", path.display(), first_difference(&script, &actual)));
-        }
-    }
+    let run =
+        |(path, script): (PathBuf, String)| compare(&path, &run_script(&script, new_runner()));
+    let mismatches: Vec<String> = scripts(folder).into_iter().filter_map(run).collect();
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+}
+
+/// Describes how a file differs from `actual`, or records `actual` in it.
+pub(crate) fn compare(path: &Path, actual: &str) -> Option<String> {
+    let expected = fs::read_to_string(path).unwrap();
+    if expected == actual {
+        return None;
+    }
+    if std::env::var_os("HOLDFAST_RECORD").is_some() {
+        fs::write(path, actual).unwrap();
+        return None;
+    }
+    Some(format!("{}: {}", path.display(), first_difference(&expected, actual)))
 }
 
 /// Runs a script and returns it with the actual output in place of the expected output.

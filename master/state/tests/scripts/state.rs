@@ -21,7 +21,6 @@
 //! with `apply`.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -39,30 +38,70 @@ use master_state::agents::reconcile::{Comparison, compare, stop_unwanted};
 use master_state::command::{Command, CommandKind, level};
 use master_state::operations::dry_run::{DryRun, OperationRequest, RequestKind};
 use master_state::operations::explain::OperationExplanation;
-use master_state::{Effect, Moment, Rejection, Response, State, codec};
+use master_state::{Effect, LEVEL, Moment, Rejection, Response, State, codec};
 
+use super::golden;
 use super::lines::schedulers::framework_id;
 use super::lines::{Line, command, members, registration};
 
 #[test]
 fn state() {
-    crate::golden::run_all("state", || {
+    run_as_written("state");
+}
+
+#[test]
+fn state_at_the_newest_level() {
+    run_at_the_newest_level("state");
+}
+
+/// These scripts apply thousands of commands, so the short run leaves them out.
+#[test]
+fn full_tables() {
+    run_as_written("full-tables");
+}
+
+#[test]
+fn full_tables_at_the_newest_level() {
+    run_at_the_newest_level("full-tables");
+}
+
+fn run_as_written(folder: &str) {
+    golden::run_all(folder, || {
         let mut runner = Runner::default();
         move |line: &str| runner.line(line)
     });
 }
 
+/// Most scripts stay at an old level, so they miss a change behind a new one, which every upgraded
+/// cluster sees. `newest/` has the blocks whose output differs from the script's.
+fn run_at_the_newest_level(folder: &str) {
+    let mut changed = Vec::new();
+    for (path, script) in golden::scripts(folder) {
+        let mut runner = Runner::at_level(LEVEL);
+        let actual = golden::run_script(&script, |line| runner.line(line));
+        let name = path.file_name().unwrap().display();
+        for (old, new) in script.trim_end().split("\n\n").zip(actual.trim_end().split("\n\n")) {
+            if old != new {
+                let lines: Vec<&str> = new.lines().filter(|it| !it.starts_with('#')).collect();
+                changed.push(format!("# {name}\n{}\n", lines.join("\n")));
+            }
+        }
+    }
+    let recorded = golden::path(&format!("newest/{folder}.txt"));
+    if let Some(mismatch) = golden::compare(&recorded, &changed.join("\n")) {
+        panic!("{mismatch}\nRecord it again only if released programs keep working.");
+    }
+}
+
 /// Replays the scripts with message codes, and looks for words in everything that masters hash.
 #[test]
 fn replicated_words_come_only_from_commands() {
-    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/testscripts/state")).unwrap() {
-        let script = fs::read_to_string(entry.unwrap().path()).unwrap();
-        let mut runner = Runner { allowed_words: Some(BTreeSet::new()), ..Runner::default() };
-        runner.apply(&command(&format!("raise {}", level::MESSAGE_CODES)));
-        runner.index = 0;
+    for script in golden::scripts("state").into_values() {
+        let mut runner = Runner::at_level(level::MESSAGE_CODES);
+        runner.allowed_words = Some(BTreeSet::new());
         // The scripts that fill tables are slow, and add no message.
         if !script.contains("\nrepeat ") {
-            crate::golden::run_script(&script, |line| runner.line(line));
+            golden::run_script(&script, |line| runner.line(line));
         }
     }
 }
@@ -146,6 +185,13 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
+    /// Starts at a feature level. The entry that raises it takes no index from the script.
+    fn at_level(level: u32) -> Self {
+        let mut runner = Self::default();
+        runner.apply(&command(&format!("raise {level}")));
+        Self { index: 0, ..runner }
+    }
+
     #[expect(clippy::too_many_lines, reason = "one arm for each command")]
     pub(crate) fn line(&mut self, text: &str) -> Vec<String> {
         let line = Line::new(text);
