@@ -91,7 +91,7 @@ impl State {
     }
 }
 
-/// Frameworks and tasks. Each service is a framework, and follows its instances through their tasks.
+/// Frameworks and tasks. Each service is a framework, whose tasks are its instances.
 impl State {
     pub(crate) fn is_service_framework(&self, id: &FrameworkId) -> bool {
         self.service_of(id).is_some()
@@ -129,7 +129,7 @@ impl State {
         self.note_instance_progress(task, running_since);
     }
 
-    /// Adds the reason to each kill of an instance, and appends the `members` commands that are due.
+    /// Adds the reason to each kill of an instance, and appends the due `members` commands.
     pub(crate) fn with_service_instructions(
         &self,
         agent_id: &AgentId,

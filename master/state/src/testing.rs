@@ -1,4 +1,4 @@
-//! Access for tests, which link this crate and so cannot use `cfg(test)`. Optimized builds omit it.
+//! Access for tests, which link this crate and see only public items. Optimized builds omit it.
 
 use std::sync::Arc;
 

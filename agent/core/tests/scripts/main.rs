@@ -346,7 +346,7 @@ fn golden_scripts() {
     }
     assert!(
         differing.is_empty(),
-        "{}\nrecord with: HOLDFAST_RECORD=1 cargo test -p holdfast-agent golden",
+        "{}\nrecord with: HOLDFAST_RECORD=1 cargo test -p holdfast-agent-core",
         differing.join("\n"),
     );
 }

@@ -3,7 +3,7 @@
 
 use agent_core::event::{CompletedOrder, DurableState, VolumeKey};
 use agent_core::tasks::DurableTasks;
-use agent_core::tasks::row::{StatusRow, TaskName};
+use agent_core::tasks::row::TaskName;
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableError};
 use serde::de::DeserializeOwned;
 

@@ -4,12 +4,6 @@ use super::definition::{Definition, Volume};
 use crate::command::{Code, Message};
 
 impl Definition {
-    /// Returns the volume of this name.
-    #[must_use]
-    pub fn volume(&self, name: &str) -> Option<&Volume> {
-        self.volumes.iter().find(|volume| volume.name == name)
-    }
-
     /// Returns whether the instances have a health or readiness check.
     #[must_use]
     pub const fn has_check(&self) -> bool {

@@ -239,6 +239,12 @@ pub fn secret_of_instance(pattern: &str, index: u32) -> String {
 }
 
 impl Definition {
+    /// Returns the volume of this name.
+    #[must_use]
+    pub fn volume(&self, name: &str) -> Option<&Volume> {
+        self.volumes.iter().find(|volume| volume.name == name)
+    }
+
     /// Returns the name of an instance.
     #[must_use]
     pub fn instance_name(&self, index: u32) -> String {
