@@ -14,7 +14,7 @@ const KEY: &str = "idempotency-key";
 /// operation.
 #[tokio::test]
 async fn r07_same_key_is_one_operation_across_a_killed_leader() {
-    let dev = DevCluster::start(3, 1);
+    let dev = DevCluster::start_stable(1, &[]);
     let agent = dev.agent_id(0).await;
     let call = operator_call(&agent, "RESERVE_RESOURCES", &[reserved("mem", 64.0)]);
     let headers = [(KEY, "r07")];

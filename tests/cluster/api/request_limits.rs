@@ -2,15 +2,17 @@
 //! below the limits are served.
 
 use chaos::client::Outcome;
+use http_body_util::{BodyExt as _, Full};
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
-use proto::holdfast::agent::agent_service_client::AgentServiceClient;
-use proto::holdfast::agent::{AgentEnvelope, Register, TaskReport, agent_envelope};
-use proto::holdfast::operator::operator_service_client::OperatorServiceClient;
+use proto::holdfast::agent::{Register, TaskReport};
 use proto::holdfast::operator::{Call, ExecuteRequest};
 use proto::mesos::v1::{Resource, master};
 use reqwest::Method;
 use serde_json::{Value, json};
-use tonic::Code;
+use tokio::net::TcpStream;
+use tonic::{Code, Status};
 
 use crate::support::harness::{DEADLINE, DevCluster, ROLE, operator_call};
 use crate::support::scheduler::{Framework, info, launch, unreserved};
@@ -83,6 +85,21 @@ async fn every_route_names_the_limit_that_a_request_exceeds() {
     dev.assert_no_errors();
 }
 
+/// Sends one encoded message, and returns the status that ends the stream. A generated client would
+/// encode it with the connection open, which on a busy machine outlasts the master's timeouts.
+async fn grpc_refusal(master: &str, method: &str, message: Vec<u8>) -> Status {
+    let length = u32::try_from(message.len()).unwrap().to_be_bytes();
+    let frame = Full::<bytes::Bytes>::from([&[0][..], &length, &message].concat());
+    let request = hyper::Request::post(format!("http://{master}{method}"));
+    let request = request.header("content-type", "application/grpc").body(frame).unwrap();
+    let socket = TokioIo::new(TcpStream::connect(master).await.unwrap());
+    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), socket).await.unwrap();
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await.unwrap().into_parts();
+    let body = body.collect().await.unwrap();
+    Status::from_header_map(body.trailers().unwrap_or(&head.headers)).unwrap()
+}
+
 #[tokio::test]
 async fn masters_and_agents_refuse_protobuf_that_would_expand() {
     let dev = DevCluster::start(1, 1);
@@ -105,17 +122,15 @@ async fn masters_and_agents_refuse_protobuf_that_would_expand() {
     let (status, text) = post(format!("http://{agent}/api/v1/executor"), subscribe).await;
     assert!(status == 400 && text.contains("20000 tasks"), "{status} {text}");
 
-    let calls = ExecuteRequest { calls: vec![Call::default(); 500_000] };
-    let mut bulk = OperatorServiceClient::connect(format!("http://{leader}")).await.unwrap();
-    let mut responses = bulk.execute(tokio_stream::iter([calls])).await.unwrap().into_inner();
-    let status = responses.message().await.unwrap_err();
+    let calls = ExecuteRequest { calls: vec![Call::default()] }.encode_to_vec().repeat(500_000);
+    let status = grpc_refusal(&leader, "/holdfast.operator.OperatorService/Execute", calls).await;
     assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
 
-    let register = Register { tasks: vec![TaskReport::default(); 2_000_000], ..Default::default() };
-    let envelope = AgentEnvelope { message: Some(agent_envelope::Message::Register(register)) };
-    let mut session = AgentServiceClient::connect(format!("http://{leader}")).await.unwrap();
-    let mut orders = session.session(tokio_stream::iter([envelope])).await.unwrap().into_inner();
-    let status = orders.message().await.unwrap_err();
+    let register = Register { tasks: vec![TaskReport::default()], ..Default::default() };
+    let (tasks, mut envelope) = (register.encode_to_vec().repeat(2_000_000), Vec::new());
+    // The registration is field 1 of an agent's envelope.
+    prost::encoding::bytes::encode(1, &tasks, &mut envelope);
+    let status = grpc_refusal(&leader, "/holdfast.agent.AgentService/Session", envelope).await;
     assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
     assert!(status.message().contains("the limit for that size is"), "{status}");
     dev.assert_no_errors();

@@ -27,7 +27,7 @@ async fn agents(dev: &DevCluster) -> [String; 2] {
 
 #[tokio::test]
 async fn all_or_nothing_over_two_agents_and_a_killed_leader() {
-    let dev = DevCluster::start(3, 2);
+    let dev = DevCluster::start_stable(2, &[]);
     let [one, two] = &agents(&dev).await;
     let good = reserve(one, &[reserved("mem", 32.0)]);
     let before = [dev.slave(0).await, dev.slave(1).await];

@@ -148,8 +148,11 @@ async fn f15_removed_framework_is_rejected_and_its_role_keeps_reservations() {
         assert_eq!(event["error"]["message"], "Framework has been removed");
         let leader = Member::Master(dev.leader().await);
         dev.cluster.signal(leader, Signal::STOP).unwrap();
-        let next = dev.leader().await;
-        assert_ne!(Member::Master(next), leader);
+        // On a busy machine, other threads still answer before one has handled the signal.
+        let has_changed = async || {
+            (Member::Master(dev.leader().await) != leader).then_some(()).ok_or_else(String::new)
+        };
+        wait::until("another leader", DEADLINE, has_changed).await.unwrap();
         dev.cluster.signal(leader, Signal::CONT).unwrap();
     }
     let mut successor = Framework::subscribe(&dev, "ads").await;

@@ -52,7 +52,7 @@ async fn amounts(dev: &DevCluster, name: &str) -> Vec<(String, f64)> {
 /// and others stay separate, also after a failover.
 #[tokio::test]
 async fn r06_reservations_differ_by_principal_and_labels() {
-    let dev = DevCluster::start(3, 1);
+    let dev = DevCluster::start_stable(1, &[]);
     let build = |principal: &str, label: Option<&str>, amount: f64| {
         let mut resource = reserved("cpus", amount);
         let top = &mut resource["reservations"][0];
@@ -159,7 +159,7 @@ async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
 /// R11: a reservation moves to another role atomically, and a rejected move changes nothing.
 #[tokio::test]
 async fn r11_moving_a_reservation_is_atomic() {
-    let dev = DevCluster::start(3, 1);
+    let dev = DevCluster::start_stable(1, &[]);
     let agent = dev.agent_id(0).await;
     let build =
         |role: &str, name: &str, amount: f64| scalar(name, amount, stack(&[("DYNAMIC", role)]));

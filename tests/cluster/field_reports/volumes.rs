@@ -32,7 +32,7 @@ async fn shrink(dev: &DevCluster, volume: &Value, delta: f64) -> HttpResponse {
 /// are killed.
 #[tokio::test]
 async fn v04_resizing_keeps_the_data() {
-    let mut dev = DevCluster::start(3, 1);
+    let mut dev = DevCluster::start_stable(1, &[]);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 100.0)]).await.expect("create", 202, "");
     let folder = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");

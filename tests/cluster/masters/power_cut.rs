@@ -21,7 +21,7 @@ const ACKS_BEFORE_CUT: usize = 40;
 
 #[tokio::test]
 async fn all_five_killed_at_once_lose_no_acknowledged_call() {
-    let mut dev = DevCluster::start(3, 2);
+    let mut dev = DevCluster::start_stable(2, &[]);
     let leader = dev.leader_address().await;
     let workload = Arc::new(Workload {
         client: Client::new(None).unwrap(),

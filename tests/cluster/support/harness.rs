@@ -18,6 +18,10 @@ use crate::support::wait;
 /// Timeout for every wait. It is generous so that tests pass on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
+/// A flag for masters that keep their leader on a busy machine. A killed one is still replaced at
+/// once, because its connections close.
+pub(crate) const LONG_ELECTION_TIMEOUT: &str = "election-timeout=2secs";
+
 /// Role that the tests reserve for.
 pub(crate) const ROLE: &str = "ads";
 
@@ -97,6 +101,15 @@ impl DevCluster {
     /// Starts a cluster and waits until it serves requests.
     pub(crate) fn start(masters: u16, agents: u16) -> Self {
         Self::start_with(masters, agents, &[])
+    }
+
+    /// Starts three masters with [`LONG_ELECTION_TIMEOUT`].
+    pub(crate) fn start_stable(agents: u16, extra_flags: &[&str]) -> Self {
+        Self::start_with(
+            3,
+            agents,
+            &[&["--master-flag", LONG_ELECTION_TIMEOUT], extra_flags].concat(),
+        )
     }
 
     /// Like `start`, with extra flags for `holdfast dev`.

@@ -54,6 +54,12 @@ impl Secured {
         format!("join {master}:{} --token {} --out out/{out}", self.port, token.trim())
     }
 
+    /// Stops a master and waits for a leader, for which a command would wait only ten seconds.
+    async fn lose_master(&mut self, host: &'static str) {
+        self.stop("master", host);
+        wait::until("a leader", DEADLINE, async || self.work.try_run("token list")).await.unwrap();
+    }
+
     fn start_joined(&mut self) {
         self.start_with("agent", "joined", "--config out/joined/agent.toml");
     }
@@ -89,7 +95,7 @@ impl Secured {
 
     /// Master 5 is configured but never starts, so master 6 finds master 3 at its address.
     async fn check_repeated_replacement(&mut self) {
-        self.stop("master", "127.0.0.3");
+        self.lose_master("127.0.0.3").await;
         fs::remove_dir_all(self.work.path("data/127.0.0.3/master")).unwrap();
         for _ in 0..2 {
             self.work.run("init replace 127.0.0.3 127.0.0.3 --out out");
@@ -167,7 +173,7 @@ async fn hosts_and_teams_change_without_a_restart() {
     cluster.stop("agent", "joined");
     cluster.work.run("principal create alice --role ads --user ads --file alice.toml");
     cluster.replay("Shared settings", "", "");
-    cluster.stop("master", "127.0.0.2");
+    cluster.lose_master("127.0.0.2").await;
     cluster.replay("Replace a master", "127.0.0.7", "");
     cluster.wait_for("server list", "127.0.0.2", 0).await;
     cluster.wait_for("server list", " voter ", 3).await;

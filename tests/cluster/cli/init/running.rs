@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::Workspace;
-use crate::support::harness::{DEADLINE, free_port};
+use crate::support::harness::{DEADLINE, LONG_ELECTION_TIMEOUT, free_port};
 use crate::support::wait;
 
 const MASTERS: [&str; 3] = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
@@ -57,7 +57,11 @@ impl Secured {
 
     /// Starts or restarts a process.
     pub(super) fn start(&mut self, kind: &'static str, host: &'static str) {
-        self.start_with(kind, host, &format!("--config out/hosts/{host}/{kind}.toml"));
+        let mut flags = format!("--config out/hosts/{host}/{kind}.toml");
+        if kind == "master" {
+            flags += &format!(" --{LONG_ELECTION_TIMEOUT}");
+        }
+        self.start_with(kind, host, &flags);
     }
 
     pub(super) fn start_with(&mut self, kind: &'static str, host: &'static str, flags: &str) {

@@ -40,7 +40,7 @@ const COUNTDOWNS: [&str; 2] = ["expires_in", "restorable_for"];
 async fn unpack_release() -> (DevCluster, Value) {
     let flags =
         [RESOURCES, "--agent-flag=hostname=release-agent", "--master-flag=audit-trail-mb=64"];
-    unpack(ARCHIVE, DevCluster::start_with(3, 1, &flags)).await
+    unpack(ARCHIVE, DevCluster::start_stable(1, &flags)).await
 }
 
 /// Stops `dev` and replaces its work directories with those of an archive.
@@ -241,7 +241,7 @@ async fn restores_backup_of_the_release() {
 #[tokio::test]
 async fn finishes_a_move_from_work_directories_of_the_release() {
     let (mut dev, responses) =
-        unpack(SERVICES_ARCHIVE, DevCluster::start_with(3, 2, &[RESOURCES])).await;
+        unpack(SERVICES_ARCHIVE, DevCluster::start_stable(2, &[RESOURCES])).await;
     let _ports = resume_on_ports(&mut dev, 8470).await;
     assert_move_finishes(&dev, &responses).await;
     drop(dev);
@@ -250,7 +250,7 @@ async fn finishes_a_move_from_work_directories_of_the_release() {
 #[tokio::test]
 async fn finishes_a_move_from_a_backup_of_the_release() {
     let (mut dev, responses) =
-        unpack(SERVICES_ARCHIVE, DevCluster::start_with(3, 2, &[RESOURCES])).await;
+        unpack(SERVICES_ARCHIVE, DevCluster::start_stable(2, &[RESOURCES])).await;
     resume_from_backup(&mut dev);
     assert_move_finishes(&dev, &responses).await;
 }

@@ -11,7 +11,9 @@ use tempfile::TempDir;
 use test_support::ports::PortLock;
 
 use super::{differences, lock_ports, restore_stamps};
-use crate::support::harness::{DEADLINE, assert_success, command, stderr_of};
+use crate::support::harness::{
+    DEADLINE, LONG_ELECTION_TIMEOUT, assert_success, command, stderr_of,
+};
 use crate::support::wait;
 
 /// The folder that the release's configuration files name.
@@ -51,7 +53,7 @@ fn layout(dir: &str, port: u16) -> Layout {
         pid: 0,
         work_dir: format!("{dir}/data/{host}"),
         log: format!("{dir}/{host}.log"),
-        argv: argv("master", host),
+        argv: [argv("master", host), vec![format!("--{LONG_ELECTION_TIMEOUT}")]].concat(),
     });
     let agents = AGENTS.map(|host| AgentEntry {
         name: host.to_owned(),

@@ -75,7 +75,11 @@ impl Master {
             agent_ping_timeout: Duration::from_secs(15),
             agent_pings_missed_max: 5,
             election_timeout_max,
-            allocator: allocator::Settings::default(),
+            // An offer must follow from an event, so a test fails if one waits for the timer.
+            allocator: allocator::Settings {
+                allocation_interval: Duration::from_secs(3_600),
+                ..Default::default()
+            },
             offer_timeout: None,
             agent_reregister_timeout: Duration::from_secs(600),
             weights: BTreeMap::new(),

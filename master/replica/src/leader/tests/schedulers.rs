@@ -128,10 +128,8 @@ async fn launched_task_survives_a_restart() {
     let address = free_address();
     let master = Master::start_on(folder.path(), &address).await;
     let mut scheduler = Scheduler::subscribe(&master, None, "x1").await;
-    let registered = tokio::time::Instant::now();
     let mut agent = Agent::register(&master, &[]).await;
     let offers = scheduler.offers().await;
-    assert!(registered.elapsed() < Duration::from_secs(1), "more than an allocation interval");
     let ids: Vec<_> = offers.iter().map(|offer| offer.offer_id.clone()).collect();
     let found = within(master.handle.offers(ids)).await;
     assert_eq!(found, offers.iter().cloned().map(Some).collect::<Vec<_>>());
