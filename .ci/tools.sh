@@ -117,11 +117,11 @@ install_rust() {
   install_conda rust=1.95 cargo cargo-clippy cargo-fmt clippy-driver rustc rustdoc rustfmt
 }
 
-# Installs the tools of the system tests, the linters and the browser.
+# Installs the tools of the system tests and the linters.
 install_tools() {
   install_test_tools
   install_conda cargo-deny cargo-deny
-  install_packages chromium git shellcheck
+  install_packages git shellcheck
   command -v npm >/dev/null || install_packages npm
   install_python ruff==0.17.8 mypy==2.5.0
   install_client_libraries

@@ -1,10 +1,9 @@
-//! All builds of the workspace share their libraries, and every test is part of a test program.
+//! All builds of the workspace share their libraries.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use super::layout::manifest;
-use super::{assert_none, root, sources};
+use super::{assert_none, root};
 
 /// Returns the crates that a build compiles, each with its version and features.
 fn libraries(flags: &[&str]) -> BTreeSet<String> {
@@ -41,19 +40,4 @@ fn users_of_the_clients_do_not_inherit_those_features() {
     let inherited = libraries(&["--edges=no-dev", "-pholdfast-client", "-pholdfast-scheduler"]);
     let names: BTreeSet<&str> = inherited.iter().map(|it| name(it)).collect();
     assert!(names.contains("holdfast-schema") && !names.contains("holdfast-workspace-hack"));
-}
-
-#[test]
-fn a_library_without_a_test_program_has_no_tests() {
-    let (sources, mut found) = (sources(), Vec::new());
-    for member in manifest("")["workspace"]["members"].as_array().unwrap() {
-        let folder = member.as_str().unwrap();
-        if manifest(folder).get("lib").and_then(|it| it.get("test")?.as_bool()) == Some(false) {
-            let own = sources.iter().filter(|it| it.path.starts_with(&format!("{folder}/src/")));
-            let markers = ["#[test]", "#[tokio::test", "cfg(test)"];
-            let tested = own.filter(|it| markers.iter().any(|marker| it.text.contains(marker)));
-            found.extend(tested.map(|it| it.path.clone()));
-        }
-    }
-    assert_none("tests that never run, because their crate sets `test = false`", &found);
 }

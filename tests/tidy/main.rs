@@ -2,7 +2,8 @@
 //! violations at once.
 //!
 //! - `layout.rs`: crate dependencies and folder rules
-//! - `builds.rs`: no library is built twice, and no test is left out
+//! - `builds.rs`: no library is built twice
+//! - `commands.rs`: every test belongs to a command
 //! - `ci.rs`: the steps and lanes of CI
 //! - `imports.rs`: the direction of imports between folders
 //! - `calls.rs`: the direction of method calls in the replicated state
@@ -17,6 +18,7 @@
 mod builds;
 mod calls;
 mod ci;
+mod commands;
 mod docs;
 mod durability;
 mod formats;
