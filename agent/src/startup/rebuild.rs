@@ -1,6 +1,6 @@
 //! Replaces a corrupt or missing checkpoint with one that is built from the masters' record of the
 //! agent. It changes no volume. The usual start follows, which stops the executors that the new
-//! checkpoint lacks and recognises the directories (`storage/volumes/rebuilt.rs`).
+//! checkpoint lacks and recognises the directories (`agent/storage/src/volumes/rebuilt.rs`).
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -100,7 +100,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
     let mut isolation = probe_isolation(config, work_dir, &info)?;
 
-    // 4. Record the start. This is the first write. The boot counter is durable before any
+    // 4. Record the start, now that all checks have passed. The boot counter is durable before any
     // registration, so the masters can tell a restart from a reconnect.
     disks::make_roots(work_dir, &info.resources)?;
     let checkpoint = Checkpoint::open(work_dir, &stored.checkpoint_id)?;
@@ -144,8 +144,8 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let resolves_names = isolation.resolver.is_some();
     let launch_context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);
     let settings = Settings { resolves_names, ..settings(config, rand::rng().random()) };
-    // 7. Build the core. On its first event, it replays the orders that a crash interrupted and
-    // looks for its executors. The agent registers only after that.
+    // 7. Build the core. On its first event, it replays the orders that a crash interrupted. The
+    // agent registers only after that, so the masters never see half of an order.
     decode_launch_facts(&mut durable);
     Ok(Recovered {
         core: Core::new(identity, settings, durable, total, unavailable),

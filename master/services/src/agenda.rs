@@ -2,7 +2,7 @@
 //!
 //! Changes are found by comparing states. A service that waits for anything which that comparison
 //! does not cover, such as free resources or a key file, is polled. A pass leaves out the settled
-//! instances that have not changed (see `state/services/scope.rs`).
+//! instances that have not changed (see `master/state/src/addons/services/scope.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

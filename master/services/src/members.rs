@@ -1,5 +1,5 @@
 //! Chooses the next `members` command and the instance that runs it. The steps that are due are in
-//! the service's record (`state/services/members.rs`).
+//! the service's record (`master/state/src/addons/services/members.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Decides which instances stop next: their turns in an update, and the stops that the disruption
-//! budget (`state/services/budget.rs`) allows.
+//! budget (`master/state/src/addons/services/budget.rs`) allows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Repeats the removals that have failed; `core/disks.rs` keeps them.
+//! Repeats the removals that have failed; `agent/core/src/disks.rs` keeps them.
 
 use agent_core::event::{Removal, VolumeRecord};
 use rustix::io::Errno;

@@ -10,7 +10,7 @@
 //!   the whole disk was restored or only the volume's directory was replaced.
 //!
 //! The owner and the order tie the directory to the volume's history, which is in the checkpoint
-//! (`core/copies.rs`).
+//! (`agent/core/src/copies.rs`).
 //!
 //! Older agents wrote only the attribute, as `<device>:<inode>/<checkpoint id>/<order>`.
 

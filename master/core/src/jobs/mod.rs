@@ -1,6 +1,7 @@
 //! The leader's part in moves, as a pure core: it proposes the steps that are due, and keeps each
 //! agent's list of transfers equal to what the replicated moves imply. It stores nothing that a new
-//! leader needs. `state/jobs/` has the phases, and the agent's `transfer/` does the copying.
+//! leader needs. `master/state/src/addons/jobs/` has the phases, and the agent's `transfer/` does
+//! the copying.
 //!
 //! - `targets.rs`: chooses the target of a move, and the next move of a drain
 //! - `backups.rs`: the same part for the jobs that write and read backups

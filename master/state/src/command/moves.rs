@@ -1,4 +1,4 @@
-//! The commands of moves and drains. `state/jobs/` applies them.
+//! The commands of moves and drains. `addons/jobs/` applies them.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Commands on join tokens. The state has only a token's digest. `state/agents/tokens.rs` applies
+//! Commands on join tokens. The state has only a token's digest. `agents/tokens.rs` applies
 //! them.
 
 use std::fmt;

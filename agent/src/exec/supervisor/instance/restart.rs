@@ -1,6 +1,6 @@
-//! Restarts a crashed instance as the same task, if the agent decides so (`core/tasks/crashes.rs`).
-//! The supervisor still has the task's secrets, images and fetched files, so it needs no other
-//! machine for that.
+//! Restarts a crashed instance as the same task, if the agent decides so
+//! (`agent/core/src/tasks/crashes.rs`). The supervisor still has the task's secrets, images and
+//! fetched files, so it needs no other machine for that.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

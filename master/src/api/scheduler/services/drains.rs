@@ -1,4 +1,4 @@
-//! The leader's steps in drains. The job itself is in `state/jobs/drains.rs`.
+//! The leader's steps in drains. The job itself is in `master/state/src/addons/jobs/drains.rs`.
 
 use crate::api::app::App;
 use crate::api::write::fresh_secret;

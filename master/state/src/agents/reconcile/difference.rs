@@ -105,7 +105,7 @@ impl State {
         let agent = self
             .agent_mut(agent_id)
             .ok_or_else(|| Rejection::UnknownAgent { agent_id: agent_id.clone() })?;
-        // The agent may have registered again since the proposal. An outdated total is dropped.
+        // Since the proposal, the agent may have returned in sync, or regressed to another order.
         let status = match &agent.status {
             AgentStatus::Registered => return Ok((Response::Done, Vec::new())),
             AgentStatus::Regressed(regression) => {

@@ -1,4 +1,4 @@
-//! The commands of the jobs that write and read backups. `state/jobs/backups/` applies them.
+//! The commands of the jobs that write and read backups. `addons/jobs/backups/` applies them.
 //!
 //! - `error.rs`: the reasons for which a job is refused or fails
 

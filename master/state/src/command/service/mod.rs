@@ -1,4 +1,4 @@
-//! Commands on services, with their results. `state/services/` applies them.
+//! Commands on services, with their results. `addons/services/` applies them.
 //!
 //! - `definition.rs`: what a service should be
 //! - `process.rs`, `checks.rs`, `backup_policy.rs`: parts of a definition

@@ -1,5 +1,5 @@
 //! Commands on secrets. The API layer encrypts a value before it becomes part of a command, so the
-//! state machine has neither values nor keys. `state/services/secrets.rs` applies them.
+//! state machine has neither values nor keys. `addons/services/secrets.rs` applies them.
 
 use std::fmt;
 

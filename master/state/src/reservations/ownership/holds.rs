@@ -1,4 +1,4 @@
-//! The holds on one agent after a restore of the masters. `state/restore/` sets and lifts them.
+//! The holds on one agent after a restore of the masters. `addons/restore/` sets and lifts them.
 
 use agent_protocol::copy::Flaw;
 use resources::containers::persistent::PersistentMap;

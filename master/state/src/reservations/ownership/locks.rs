@@ -1,4 +1,4 @@
-//! The resources that moves have locked on an agent. `state/jobs/` takes and releases the locks.
+//! The resources that moves have locked on an agent. `addons/jobs/` takes and releases the locks.
 
 use resources::resource::Resource;
 use resources::types::id::CheckpointId;
