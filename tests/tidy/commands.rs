@@ -76,13 +76,14 @@ fn every_file_is_part_of_a_program() {
 /// Rustdoc would parse each crate once more to find them.
 #[test]
 fn comments_have_no_doctests() {
+    const NOT_RUN: [&str; 3] = ["text", "toml", "no_run"];
     let mut found = Vec::new();
     for source in sources() {
         let fences = source.lines().filter_map(|(number, line, _)| {
             let comment = line.trim_start().strip_prefix("//")?.strip_prefix(['/', '!'])?;
             Some((number, comment.trim().strip_prefix("```")?))
         });
-        let tests = fences.step_by(2).filter(|(_, language)| ["", "rust"].contains(language));
+        let tests = fences.step_by(2).filter(|(_, language)| !NOT_RUN.contains(language));
         found.extend(tests.map(|(number, _)| format!("{}:{number}", source.path)));
     }
     assert_none("doctests, which no command runs", &found);
