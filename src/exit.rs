@@ -4,6 +4,7 @@
 use std::process::ExitCode;
 
 use crate::cli::output::escape;
+use crate::telemetry;
 
 /// Indentation that marks a detail line.
 pub(crate) const DETAIL_INDENT: &str = "  ";
@@ -57,19 +58,26 @@ impl Failure {
 
     /// Prints the message to standard error.
     pub(crate) fn report(&self) {
-        anstream::eprintln!("holdfast: {}", format_failure(self.text()));
+        anstream::eprint!("{}", self.lines());
+    }
+
+    fn lines(&self) -> String {
+        format!("holdfast: {}\n", format_failure(self.text()))
     }
 }
 
 /// Prints the failure, if any, and returns the exit code.
 pub(crate) fn code(result: Result<(), Failure>) -> ExitCode {
-    let Err(failure) = result else { return ExitCode::SUCCESS };
+    let Err(failure) = result else {
+        telemetry::finish("");
+        return ExitCode::SUCCESS;
+    };
     let (code, _) = failure.parts();
     if let Failure::Help(text) = &failure {
         // A closed pipe (`| head`) is not an error.
         let _ = crate::cli::print(text);
     } else if !matches!(failure, Failure::Exit(_)) {
-        failure.report();
+        telemetry::finish(&failure.lines());
     }
     ExitCode::from(code)
 }

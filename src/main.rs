@@ -4,7 +4,7 @@
 //! - `dev/`, `drill/`, `bench/`: local cluster, fault drills and benchmarks
 //! - `flags/`: flags of processes, from argv, environment and config file
 //! - `document.rs`: JSON, YAML and TOML files
-//! - `exit.rs`, `progress.rs`, `telemetry.rs`: exit codes, progress line and logging
+//! - `exit.rs`, `progress.rs`, `telemetry.rs`, `log_queue.rs`: exit codes, progress and logging
 //! - `fd_limit.rs`, `huge_pages.rs`, `signals.rs`: process setup
 // The standard macros panic on a closed pipe, unlike those of `anstream`.
 #![deny(clippy::print_stderr)]
@@ -27,6 +27,7 @@ mod exit;
 mod fd_limit;
 mod flags;
 mod huge_pages;
+mod log_queue;
 mod progress;
 mod signals;
 mod telemetry;
@@ -112,6 +113,7 @@ fn run() -> Result<(), Failure> {
 
 fn master(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Huge);
+    telemetry::use_queue(&master::DROPPED_LOG_LINES);
     let (flags, origins, notes) = MASTER.parse_with_notes::<master::config::Flags>(argv)?;
     let has_ui = flags.web_ui;
     let mut config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
@@ -140,6 +142,7 @@ fn master(argv: &[String]) -> Result<(), Failure> {
 
 fn agent(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Small);
+    telemetry::use_queue(&agent::DROPPED_LOG_LINES);
     // Tasks of all users pass through the agent's directories. Private files get explicit modes.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let (flags, origins, notes) = agent_flags(argv)?;

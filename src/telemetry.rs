@@ -1,7 +1,14 @@
 //! Logging and panic handling. Logs go to standard error, filtered by `HOLDFAST_LOG` and formatted
-//! according to `HOLDFAST_LOG_FORMAT`.
+//! according to `HOLDFAST_LOG_FORMAT`. Commands write them at once, and servers through a queue.
+//!
+//! Code that ends a server names its last event `fatal`, as in `error!(name: "fatal", ...)`. That
+//! call returns once the queue is written, or after `EXIT_WAIT`.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal as _, Write};
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
@@ -11,7 +18,28 @@ use tracing_subscriber::{EnvFilter, Layer as _, Registry, fmt, reload};
 
 use crate::cli::output::escape;
 use crate::exit::Failure;
+use crate::log_queue::LogQueue;
 use crate::progress::StderrWriter;
+
+/// The longest time for which standard error delays a server's exit.
+const EXIT_WAIT: Duration = Duration::from_secs(1);
+
+/// Set in masters and agents.
+static QUEUE: OnceLock<LogQueue> = OnceLock::new();
+
+/// Sends all further lines through a queue, which counts those that it drops.
+pub(crate) fn use_queue(dropped: &'static AtomicU64) {
+    QUEUE.get_or_init(|| LogQueue::start(io::stderr(), dropped));
+}
+
+/// Writes any queued lines and then `text`, before the process ends.
+pub(crate) fn finish(text: &str) {
+    match QUEUE.get() {
+        Some(queue) => queue.push_last(text.as_bytes(), EXIT_WAIT),
+        // There is nowhere to report a failure.
+        None => drop(io::stderr().write_all(text.as_bytes())),
+    }
+}
 
 /// Returns the default filter of masters and agents: `level`, without the Raft library's messages
 /// that duplicate ours and the DNS library's line for each query.
@@ -81,14 +109,14 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
     let lines = fmt::layer();
     let lines = match std::env::var(FORMAT_VARIABLE).unwrap_or_default().as_str() {
         "" | "text" => {
-            let lines = lines.compact().fmt_fields(EscapedFields).with_writer(|| StderrWriter);
+            let lines = lines.compact().fmt_fields(EscapedFields).with_writer(Output::default());
             lines.with_ansi(io::stderr().is_terminal()).boxed()
         }
         "json" => lines
             .json()
             .flatten_event(true)
             .with_span_list(false)
-            .with_writer(|| EscapedJson)
+            .with_writer(Output { is_json: true, ..Output::default() })
             .boxed(),
         other => {
             return Err(Failure::Usage(format!(
@@ -112,25 +140,52 @@ impl<'w> FormatFields<'w> for EscapedFields {
     }
 }
 
-/// Writes one JSON event at a time, escaping the control characters that JSON leaves raw.
-struct EscapedJson;
+/// Writes one event at a time.
+#[derive(Clone, Copy, Default)]
+struct Output {
+    is_json: bool,
+    is_fatal: bool,
+}
 
-impl Write for EscapedJson {
+impl fmt::MakeWriter<'_> for Output {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        *self
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
+        Self { is_fatal: event.name() == "fatal", ..*self }
+    }
+}
+
+impl Write for Output {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let line = escape::line(String::from_utf8_lossy(event).trim_end_matches('\n')) + "\n";
-        StderrWriter.write_all(line.as_bytes()).map(|()| event.len())
+        let mut line = String::from_utf8_lossy(event);
+        if self.is_json {
+            // JSON leaves some control characters raw.
+            line = (escape::line(line.trim_end_matches('\n')) + "\n").into();
+        }
+        match QUEUE.get() {
+            Some(_) if self.is_fatal => finish(&line),
+            Some(queue) => queue.push(line.as_bytes()),
+            None => StderrWriter.write_all(line.as_bytes())?,
+        }
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        StderrWriter.flush()
+        Ok(())
     }
 }
 
 /// Makes any panic abort the process, so that half-updated state is never served.
 pub(crate) fn abort_on_panic() {
-    let print = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        print(panic);
+    std::panic::set_hook(Box::new(|panic| {
+        let (thread, trace) = (std::thread::current(), Backtrace::capture());
+        let has_trace = trace.status() == BacktraceStatus::Captured;
+        let trace = if has_trace { trace.to_string() } else { String::new() };
+        finish(&format!("thread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>")));
         std::process::abort();
     }));
 }

@@ -72,6 +72,7 @@ pub use crate::exec::nested::keep_nested;
 use crate::exec::program::SupervisorCommand;
 pub use crate::exec::runner::survivors::stop_tasks;
 pub use crate::exec::supervisor::supervise;
+pub use crate::metrics::DROPPED_LOG_LINES;
 use crate::session::Stop;
 pub use crate::session::renewal::fetch_shared_settings;
 pub use crate::session::{ConnectionPool, Transport};

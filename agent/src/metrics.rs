@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use edge::prometheus::{Sample, render};
@@ -20,6 +21,9 @@ use crate::storage::usage::VolumeUsage;
 
 /// Resources whose totals are metrics.
 const TOTALS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
+
+/// The log lines that did not reach standard error. The program's logger counts them here.
+pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// Collects the current values. `view` is `None` until recovery has finished.
 fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sample> {
@@ -52,6 +56,9 @@ fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sa
             number(unavailable as u64)
         })
         .mesos("slave/recovery_errors"),
+        Sample::counter("agent_log_lines_dropped_total", "Log lines that were not written.", {
+            DROPPED_LOG_LINES.load(Ordering::Relaxed)
+        }),
     ];
     samples.extend(usage(std::process::id()).into_iter().flat_map(|(_, process_usage)| {
         let help = "Processor time of this process, without its executors.";

@@ -92,10 +92,7 @@ impl Watchdog {
                 }
             }
             let before = last.replace(heartbeat.clone()).unwrap_or_default().hung_disks;
-            if before != heartbeat.hung_disks {
-                // The log may be on the disk that hangs.
-                tokio::task::spawn_blocking(move || log_changes(&before, &heartbeat.hung_disks));
-            }
+            log_changes(&before, &heartbeat.hung_disks);
             let _elapsed = timeout(INTERVAL, self.first_instance.notified()).await;
         }
     }

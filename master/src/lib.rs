@@ -52,6 +52,7 @@ use crate::config::Address;
 pub use crate::config::{Config, ConfigError, Flags};
 use crate::leader::Handle;
 use crate::machine::Replica;
+pub use crate::metrics::process::DROPPED_LOG_LINES;
 pub use crate::process::assembly::{Master, World};
 use crate::process::assembly::{leader_config, service, start_node};
 use crate::process::threads::Thread;

@@ -285,6 +285,7 @@ fn run_timer(deadlines: &thread_channel::Receiver<Option<Instant>>, inputs: &mps
 /// Aborts the process. Nothing may be reported after a failed write; the next start resumes from
 /// the durable state.
 fn abort(reason: &str) -> ! {
-    error!(reason, "storage failed: the agent aborts");
+    // The name tells the subscriber to write its queued lines.
+    error!(name: "fatal", reason, "storage failed: the agent aborts");
     std::process::abort()
 }

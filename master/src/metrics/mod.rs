@@ -24,7 +24,7 @@ mod frameworks;
 mod inputs;
 mod operations;
 pub(crate) mod owners;
-mod process;
+pub(crate) mod process;
 mod quota;
 mod roles;
 mod services;

@@ -1,6 +1,7 @@
 //! Metrics of this process and its host.
 
 use std::fs;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use edge::system;
 use procfs::FromRead as _;
@@ -8,6 +9,9 @@ use procfs::process::{LimitValue, Limits, Stat, StatM};
 
 use super::inputs::MetricInputs;
 use super::{Sample, count, flag, number};
+
+/// The log lines that did not reach standard error. The program's logger counts them here.
+pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
 pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
     let uptime = inputs.uptime.as_secs_f64();
@@ -18,6 +22,9 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
             .mesos("master/elected"),
         Sample::gauge("master_has_leader", "Whether a leader is known.", flag(inputs.has_leader)),
         Sample::gauge("master_alarms", "Number of stored alarms.", number(inputs.state.alarms)),
+        Sample::counter("master_log_lines_dropped_total", "Log lines that were not written.", {
+            DROPPED_LOG_LINES.load(Ordering::Relaxed)
+        }),
     ];
     samples
         .extend(system::gauges().into_iter().map(|(name, value)| Sample::only_mesos(name, value)));

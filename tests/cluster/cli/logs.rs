@@ -1,10 +1,15 @@
 //! Tests the format and content of process logs.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Child;
 
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
+use test_support::ports::free_address;
 
 use crate::support::harness::{
     DEADLINE, DevCluster, assert_success, command, holdfast, reserved, stderr_of, volume,
@@ -27,6 +32,8 @@ async fn lines_are_json_on_request_and_name_their_term() {
     assert_success(&dev.resume());
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.expect("disk", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.expect("v1", 202, "");
+    wait_for_log(&dev, Member::Master(0), "is back").await;
+    wait_for_log(&dev, Member::Agent(0), "volume created").await;
     let line = |member, text: &str| {
         let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
         let mut lines = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -80,4 +87,65 @@ async fn newline_in_a_label_is_escaped_in_the_log() {
     }
     let log = wait_for_log(&dev, Member::Master(0), "forged").await;
     assert!(log.contains(r"a\nforged") && !log.contains("\nforged"), "{log}");
+}
+
+/// A process whose standard output and standard error are full.
+struct Blocked {
+    process: Child,
+    reader: UnixStream,
+}
+
+impl Blocked {
+    fn start(arguments: &[&str]) -> Self {
+        let (mut writer, reader) = UnixStream::pair().unwrap();
+        writer.set_nonblocking(true).unwrap();
+        while writer.write(b"\n").is_ok() {}
+        writer.set_nonblocking(false).unwrap();
+        reader.set_read_timeout(Some(DEADLINE)).unwrap();
+        let output = || OwnedFd::from(writer.try_clone().unwrap());
+        let process = command(arguments).stdout(output()).stderr(output()).spawn().unwrap();
+        Self { process, reader }
+    }
+}
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_blocked_log_stops_neither_a_server_nor_its_exit() {
+    let client = reqwest::Client::builder().no_proxy().timeout(DEADLINE).build().unwrap();
+    for (kind, flag) in [("master", "--peer-listen"), ("agent", "--master")] {
+        let (dir, address, other) = (tempfile::tempdir().unwrap(), free_address(), free_address());
+        let work_dir = dir.path().to_str().unwrap();
+        let mut arguments = vec![kind, "--listen", &address, "--work-dir", work_dir, flag, &other];
+        let peers = format!("--peers=1={other}");
+        if kind == "master" {
+            arguments.extend(["--id=1", &peers]);
+        }
+        let server = Blocked::start(&arguments);
+        let get = async |path: &str| {
+            let text =
+                async { client.get(format!("http://{address}{path}")).send().await?.text().await };
+            text.await.map_err(|error| error.to_string())
+        };
+        wait::until("the start", DEADLINE, async || get("/health").await).await.unwrap();
+        // Each call logs a line.
+        for _ in 0..8_200 {
+            get("/logging/toggle?level=0&duration=1secs").await.unwrap();
+        }
+        let metrics = get("/metrics").await.unwrap();
+        let name = format!("\n{kind}_log_lines_dropped_total ");
+        assert!(!metrics.split_once(&name).unwrap().1.starts_with('0'), "{metrics}");
+        let mut lines = BufReader::new(&server.reader).lines();
+        assert!(lines.any(|line| line.unwrap().contains("dropped log lines")));
+
+        // Its port is taken.
+        let mut second = Blocked::start(&arguments);
+        let exit = async || second.process.try_wait().unwrap().ok_or_else(String::new);
+        assert_eq!(wait::until("the exit", DEADLINE, exit).await.unwrap().code(), Some(1));
+    }
 }

@@ -168,7 +168,7 @@ impl Executor for OsThreads {
 
 /// Ends the process at once, so that peers see its sockets close and elect another leader. Exits
 /// with status 1 for a wrong directory or an outdated build, with status 0 after removal from the
-/// cluster, and aborts otherwise.
+/// cluster, and aborts otherwise. The event's name tells a subscriber to write its queued lines.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AbortProcess;
 
@@ -176,21 +176,21 @@ impl FatalHook for AbortProcess {
     fn fatal(&self, error: &FatalError) {
         if let FatalError::Wiped(wiped) = error {
             // An operator error, not a crash.
-            tracing::error!("{wiped}");
+            tracing::error!(name: "fatal", "{wiped}");
             std::process::exit(1);
         }
         if let FatalError::Removed { .. } = error {
             // The removal was requested, so a service manager should not restart the process.
-            tracing::warn!("{error}");
+            tracing::warn!(name: "fatal", "{error}");
             std::process::exit(0);
         }
         if let FatalError::TooNew { .. } = error {
             // The data is intact, and a newer build can continue with it.
-            tracing::error!("{error}");
+            tracing::error!(name: "fatal", "{error}");
             std::process::exit(1);
         }
         let cause = std::error::Error::source(error).map(ToString::to_string);
-        tracing::error!(%error, cause, "fatal error; aborting the process");
+        tracing::error!(name: "fatal", %error, cause, "fatal error; aborting the process");
         std::process::abort();
     }
 }

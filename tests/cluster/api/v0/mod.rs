@@ -304,8 +304,11 @@ async fn v0_does_not_bypass_tls_or_authentication() {
         let mut executor = Driver::new(&agent, tls).await;
         assert_eq!(executor.post(&Message::new(&register)).await, 403);
         executor.expect::<ShutdownExecutorMessage>().await;
-        let log = std::fs::read_to_string(dev.cluster.log(Member::Agent(0))).unwrap();
-        assert!(log.contains(reason), "{log}");
+        let is_logged = async || {
+            let log = std::fs::read_to_string(dev.cluster.log(Member::Agent(0))).unwrap();
+            log.contains(reason).then_some(()).ok_or(log)
+        };
+        wait::until(reason, DEADLINE, is_logged).await.unwrap();
     }
 }
 
