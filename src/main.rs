@@ -10,6 +10,7 @@
 #![deny(clippy::print_stderr)]
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use mimalloc::MiMalloc;
 use tokio::runtime::{Builder, Runtime};
@@ -42,6 +43,9 @@ const AGENT_THREADS: usize = 2;
 
 /// A master warns if its open file limit is below this, enough for a medium-sized cluster.
 const MASTER_FILES_MIN: u64 = 4_096;
+
+/// How long a server's exit waits for jobs in the blocking pool, such as a backup.
+const BLOCKING_JOBS_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) const MASTER: Process = Process {
     name: "master",
@@ -135,8 +139,7 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     runtime.spawn(huge_pages::enable_when_grown());
     let shared = ui::Shared { translate: cli::translate };
     let ui = has_ui.then(|| ui::handler(config.identities.public.clone(), shared));
-    runtime
-        .block_on(master::run(config, ui))
+    serve(runtime, master::run(config, ui))
         .map_err(|error| Failure::Refused(format!("master: {}", exit::error_chain(error))))
 }
 
@@ -152,12 +155,19 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
     let verbosity = config.verbosity.clone();
     let runtime = runtime(Builder::new_multi_thread().worker_threads(AGENT_THREADS))?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
-    runtime.block_on(agent::run(config)).map_err(|error| {
+    serve(runtime, agent::run(config)).map_err(|error| {
         // The service manager does not restart after a usage error.
         let is_permanent = matches!(error, agent::RunError::Duplicate { .. });
         let text = format!("agent: {}", exit::error_chain(error));
         if is_permanent { Failure::Usage(text) } else { Failure::Refused(text) }
     })
+}
+
+/// Runs a server to its end. Dropping the runtime would wait for every call on a hung mount.
+fn serve<T>(runtime: Runtime, server: impl Future<Output = T>) -> T {
+    let result = runtime.block_on(server);
+    runtime.shutdown_timeout(BLOCKING_JOBS_WAIT);
+    result
 }
 
 /// Parses an agent's flags. A joined agent first updates the shared settings in its config file.
@@ -221,4 +231,18 @@ fn arguments() -> Result<Vec<String>, Failure> {
             })
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_ends_beside_a_hung_job() {
+        let (_release, released) = std::sync::mpsc::channel::<()>();
+        let (started, has_started) = tokio::sync::oneshot::channel();
+        let runtime = runtime(&mut Builder::new_current_thread()).unwrap();
+        runtime.spawn_blocking(move || (started.send(()), released.recv()));
+        serve(runtime, has_started).unwrap();
+    }
 }

@@ -91,6 +91,8 @@ const RETIRE_TIMEOUT: Duration = Duration::from_secs(14);
 const FINAL_ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of `RETIRE_TIMEOUT` that is reserved for unregistering.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the exit waits for the driver, which may be waiting for a backup on a hung mount.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fatal error. The process prints it and exits with status 1.
 #[derive(Debug, Error)]
@@ -355,11 +357,16 @@ async fn serve_orders(
         },
     };
     stop.send_replace(true);
-    if !session.is_finished() && session.await.is_err() {
-        warn!("the session panicked");
+    let stopping = async {
+        if !session.is_finished() && session.await.is_err() {
+            warn!("the session panicked");
+        }
+        driver_tx.send_replace(None);
+        driver.stop().await;
+    };
+    if timeout(STOP_TIMEOUT, stopping).await.is_err() {
+        warn!("work on a disk has not ended within {STOP_TIMEOUT:?}; the next start resumes it");
     }
-    driver_tx.send_replace(None);
-    driver.stop().await;
     result
 }
 

@@ -1,6 +1,9 @@
 //! Converts the value of a flag, as it was written, to the form that the flag's parser expects.
 
-use std::path::Path;
+use std::io::{self, ErrorKind};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, thread};
 
 use clap::{Arg, ArgAction};
 use edge::input;
@@ -8,6 +11,8 @@ use edge::input;
 /// Flags whose values are keywords, which may be in any letter case.
 const KEYWORD_FLAGS: [&str; 5] =
     ["containerizers", "isolation", "reconfiguration-policy", "recover", "volume-enforcement"];
+/// The longest wait for the file system of an optional directory.
+const STAT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns whether a flag is a boolean.
 pub(crate) fn is_switch(argument: &Arg) -> bool {
@@ -49,15 +54,18 @@ pub(super) fn from_list(argument: Option<&Arg>, items: Vec<String>) -> Option<Ve
 pub(super) fn clean(name: &str, argument: Option<&Arg>, written: &str) -> Result<String, String> {
     let placeholder = argument.map_or("", placeholder);
     let (takes_file, takes_directory) = (placeholder.contains("FILE"), placeholder == "DIR");
-    // An earlier start may have created a directory under the literal name.
-    if takes_directory && Path::new(written).is_dir() {
-        return Ok(written.to_owned());
-    }
     // Quotes are valid in a role, and checkpointed resources may have that role.
     let text = if name == "default-role" { input::trim(written) } else { input::unquote(written) };
+    // An earlier start may have created a directory under the literal name.
+    let is_ambiguous = text != written || text.starts_with("file://");
+    if takes_directory && is_ambiguous && is_directory(name, written).unwrap_or(false) {
+        return Ok(written.to_owned());
+    }
     let text = match text.strip_prefix("file://") {
         Some(path) if name == "external-log-file" => path.to_owned(),
-        Some(path) if takes_directory && Path::new(path).is_dir() => path.to_owned(),
+        Some(path) if takes_directory && is_directory(name, path).unwrap_or(true) => {
+            path.to_owned()
+        }
         Some(path) if !takes_file => {
             let contents = input::read_file(path).map_err(|it| format!("--{name} {text}: {it}"))?;
             input::unquote(&input::lines(&contents).collect::<Vec<_>>().join("\n")).to_owned()
@@ -67,6 +75,20 @@ pub(super) fn clean(name: &str, argument: Option<&Arg>, written: &str) -> Result
     Ok(if KEYWORD_FLAGS.contains(&name) { text.to_ascii_lowercase() } else { text })
 }
 
+/// Returns whether a flag's path is a directory. Fails if its mount is dead or hangs.
+fn is_directory(flag: &str, path: &str) -> io::Result<bool> {
+    let (path, (sender, result)) = (path.to_owned(), mpsc::channel());
+    thread::Builder::new().spawn(move || drop(sender.send(fs::metadata(path))))?;
+    // A guess could start the process on other data.
+    let limit = if flag == "work-dir" { Duration::MAX } else { STAT_TIMEOUT };
+    match result.recv_timeout(limit).map_err(io::Error::other)? {
+        Err(it) if matches!(it.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+            Ok(false)
+        }
+        found => Ok(found?.is_dir()),
+    }
+}
+
 /// Returns the argument for clap, or `None` for a flag that is off unless it is present.
 pub(super) fn to_word(argument: &Arg, value: &str) -> Option<String> {
     let name = argument.get_long()?;
@@ -74,5 +96,27 @@ pub(super) fn to_word(argument: &Arg, value: &str) -> Option<String> {
         Some(is_on) if argument.is_require_equals_set() => Some(format!("--{name}={is_on}")),
         Some(is_on) => is_on.then(|| format!("--{name}")),
         None => Some(format!("--{name}={value}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_need_not_be_usable() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name| format!("{}/{name}", folder.path().display());
+        let argument = Arg::new("dir").value_name("DIR");
+        let clean = |written: String| clean("snapshot-dir", Some(&argument), &written).ok();
+        fs::create_dir(path("literal ")).unwrap();
+        fs::write(path("file"), "/elsewhere").unwrap();
+        // Like a dead mount, this exists and fails every `stat`.
+        std::os::unix::fs::symlink("dead", path("dead")).unwrap();
+        assert_eq!(clean(path("literal ")), Some(path("literal ")));
+        assert_eq!(clean(path("dead/x ")), Some(path("dead/x")));
+        assert_eq!(clean(format!("file://{}", path("dead"))), Some(path("dead")));
+        assert_eq!(clean(format!("file://{}", path("file"))).unwrap(), "/elsewhere");
+        assert_eq!(clean(format!("file://{}", path("missing"))), None);
     }
 }

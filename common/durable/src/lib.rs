@@ -144,6 +144,8 @@ pub fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
 /// # Errors
 /// Any I/O error.
 pub fn create_dir_all(path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
+    // On a dead mount, `mkdir` would only report that the directory exists.
+    path.as_ref().try_exists()?;
     let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
     let missing: Vec<&Path> = path.as_ref().ancestors().take_while(is_missing).collect();
     DirBuilder::new().recursive(true).mode(mode).create(&path)?;

@@ -74,3 +74,13 @@ fn a_file_system_without_sync_is_accepted() {
     sync("/proc/version").unwrap();
     sync_with_ancestors("/proc/self/status").unwrap();
 }
+
+#[test]
+fn an_unusable_directory_is_reported_with_its_cause() {
+    let dir = tempdir().unwrap();
+    let path = dir.path().join("dead");
+    // Like a dead mount, this exists and fails every `stat`.
+    symlink("dead", &path).unwrap();
+    let error = create_dir_all(&path, 0o700).unwrap_err();
+    assert_eq!(error.kind(), fs::metadata(&path).unwrap_err().kind());
+}
