@@ -107,6 +107,16 @@ impl Cache {
         self.addresses(name)
     }
 
+    pub(super) async fn resolve_again(
+        self: &Arc<Self>,
+        name: &str,
+        limit: Duration,
+    ) -> io::Result<Vec<SocketAddr>> {
+        self.refresh(name, Duration::ZERO);
+        self.wait(name, |_| limit).await;
+        self.addresses(name)
+    }
+
     pub(super) async fn first_lookup(&self, name: &str) {
         self.wait(name, |entry| entry.finished_at.map_or(WAIT_MAX, |_| Duration::ZERO)).await;
     }

@@ -1,5 +1,5 @@
 //! Opens the TCP connections to masters and agents, so that a failover depends neither on a name
-//! server nor on each address of a name. All functions take `host:port` and share one cache.
+//! server nor on each address of a name. Addresses are `host:port`, and all share one cache.
 //!
 //! A caller with a connect timeout awaits [`resolve`] before it starts that timeout. A process
 //! calls [`prefetch`] for the names that it would need in a failover.
@@ -66,6 +66,14 @@ pub async fn choose(address: &str) -> io::Result<SocketAddr> {
 /// Fails if the name has never been resolved.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     addresses(address, REFRESH_AGE).await
+}
+
+/// Looks up a name without a port. If that fails or takes `limit`, returns the last good addresses.
+///
+/// # Errors
+/// Fails if the name has never been resolved.
+pub async fn resolve_again(name: &str, limit: Duration) -> io::Result<Vec<SocketAddr>> {
+    CACHE.resolve_again(name, limit).await
 }
 
 /// Starts a lookup in the background, unless there is a recent one.

@@ -112,3 +112,17 @@ async fn all_addresses_are_tried_and_the_last_good_one_first() {
         assert_eq!(begin.elapsed().as_millis() / STAGGER.as_millis(), staggers, "{v6}, {v4}");
     }
 }
+
+#[tokio::test]
+async fn a_repeated_lookup_that_hangs_gives_the_last_answer() {
+    let (answers, received) = mpsc::channel();
+    let received = Mutex::new(received);
+    let cache = Cache::new(8, move |_| received.lock().recv().map_err(io::Error::other));
+    let at = |last| vec![SocketAddr::from(([127, 0, 0, last], 0))];
+    for last in [1, 2] {
+        answers.send(at(last)).unwrap();
+        assert_eq!(cache.resolve_again("a", Duration::from_secs(3600)).await.unwrap(), at(last));
+    }
+    assert_eq!(cache.resolve_again("a", Duration::ZERO).await.unwrap(), at(2));
+    cache.resolve_again("b", Duration::ZERO).await.unwrap_err();
+}
