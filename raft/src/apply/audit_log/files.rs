@@ -10,13 +10,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use resources::types::id::LogIndex;
 
 use crate::adapter::env::{Disk, File, OpenError};
 use crate::snapshot::store::Checksum;
 
 /// Files in the ring.
-pub(super) const FILE_COUNT: usize = 8;
+const FILE_COUNT: usize = 8;
 const MAGIC: &[u8] = b"holdfast trail 1\n";
 /// Length of the file header.
 const HEADER_BYTES: usize = MAGIC.len() + 8;
@@ -65,9 +64,27 @@ struct Ring {
     end: u64,
 }
 
-struct Slot {
-    file: Box<dyn File>,
-    first: u64,
+/// A file of the ring. A clone can be read while the ring is written.
+#[derive(Clone)]
+pub(super) struct Slot {
+    file: Arc<dyn File>,
+    /// Index of the first entry.
+    pub(super) first: u64,
+}
+
+impl Slot {
+    /// Reads the file without its header. Returns `None` if the ring has reused it meanwhile.
+    pub(super) fn read(&self) -> io::Result<Option<Vec<u8>>> {
+        let length = self.file.len()?.saturating_sub(FIRST_OFFSET);
+        let mut bytes = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
+        let mut first = [0; 8];
+        // The header comes last, because a reuse changes it before it writes any entry.
+        let read = self.file.read(FIRST_OFFSET, &mut bytes);
+        match read.and_then(|()| self.file.read(MAGIC.len() as u64, &mut first)) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+            read => read.map(|()| (first == self.first.to_be_bytes()).then_some(bytes)),
+        }
+    }
 }
 
 impl Files {
@@ -118,19 +135,11 @@ impl Files {
         }
     }
 
-    /// Reads a file without its header. The newest file has `age` 0.
-    pub(super) fn read(&mut self, age: usize) -> io::Result<Option<Vec<u8>>> {
-        let slots = self.ring()?.by_age();
-        let Some(slot) = slots.get(age) else { return Ok(None) };
-        let length = slot.file.len()?.saturating_sub(FIRST_OFFSET);
-        let mut bytes = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
-        slot.file.read(FIRST_OFFSET, &mut bytes)?;
-        Ok(Some(bytes))
-    }
-
-    /// Returns the first index of each file, newest file first.
-    pub(super) fn first_indexes(&mut self) -> io::Result<Vec<LogIndex>> {
-        Ok(self.ring()?.by_age().iter().map(|slot| LogIndex(slot.first)).collect())
+    /// Returns the files, newest first.
+    pub(super) fn by_age(&mut self) -> io::Result<Vec<Slot>> {
+        let mut slots: Vec<Slot> = self.ring()?.slots.iter().flatten().cloned().collect();
+        slots.sort_by_key(|slot| std::cmp::Reverse(slot.first));
+        Ok(slots)
     }
 
     fn ring(&mut self) -> io::Result<&mut Ring> {
@@ -184,12 +193,6 @@ impl Ring {
             slot.file.set_len(ring.end)?;
         }
         Ok(ring)
-    }
-
-    fn by_age(&self) -> Vec<&Slot> {
-        let mut slots: Vec<&Slot> = self.slots.iter().flatten().collect();
-        slots.sort_by_key(|slot| std::cmp::Reverse(slot.first));
-        slots
     }
 
     /// Writes bytes after the last complete entry.
@@ -266,8 +269,8 @@ fn name(slot_number: usize) -> String {
     format!("trail-{slot_number}")
 }
 
-fn open(disk: &dyn Disk, path: &std::path::Path) -> io::Result<Box<dyn File>> {
-    disk.open(path).map_err(|error| match error {
+fn open(disk: &dyn Disk, path: &std::path::Path) -> io::Result<Arc<dyn File>> {
+    disk.open(path).map(Arc::from).map_err(|error| match error {
         OpenError::InUse => {
             io::Error::new(io::ErrorKind::ResourceBusy, "a running master has it open")
         }

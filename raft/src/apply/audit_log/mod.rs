@@ -4,6 +4,8 @@
 //! hash chain, whose end all masters agree on. `apply` only queues entries and a background task
 //! writes them. A snapshot first waits until the queued entries are durable. If the queue overflows
 //! or the disk fails, the audit log has a gap. `files.rs` implements the ring of files.
+//!
+//! A reader holds no lock while it reads, so it delays neither the writes nor a snapshot.
 
 mod files;
 
@@ -17,8 +19,9 @@ use parking_lot::Mutex;
 use resources::types::id::LogIndex;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
+use tokio::sync::Semaphore;
 
-use self::files::{Files, Frame};
+use self::files::{Files, Frame, Slot};
 use crate::adapter::codec;
 use crate::adapter::env::{Environment, Executor};
 use crate::machine::Batch;
@@ -28,6 +31,8 @@ use crate::snapshot::store::Checksum;
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum queued bytes. Further entries are dropped, which breaks the chain.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
+/// Maximum number of simultaneous reads, each of which takes a thread. Further readers wait.
+const READERS_MAX: usize = 4;
 
 /// A node's audit log, or `None` if disabled. Clones share the same log.
 #[derive(Clone)]
@@ -35,10 +40,9 @@ pub(crate) struct AuditLog(Option<Arc<Shared>>);
 
 struct Shared {
     queue: Mutex<Queue>,
-    files: Arc<Mutex<Files>>,
+    files: Mutex<Files>,
     executor: Arc<dyn Executor>,
-    /// Keeps the writes in queue order.
-    write_lock: tokio::sync::Mutex<()>,
+    readers: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -118,9 +122,9 @@ impl AuditLog {
         let files = Files::new(environment.disk.clone(), dir.to_owned(), bytes_max);
         Self(Some(Arc::new(Shared {
             queue: Mutex::default(),
-            files: Arc::new(Mutex::new(files)),
+            files: Mutex::new(files),
             executor: environment.executor.clone(),
-            write_lock: tokio::sync::Mutex::default(),
+            readers: Arc::new(Semaphore::new(READERS_MAX)),
         })))
     }
 
@@ -145,7 +149,9 @@ impl AuditLog {
         let Some(shared) = &self.0 else { return std::future::pending().await };
         loop {
             tokio::time::sleep(WRITE_INTERVAL).await;
-            shared.write(false).await;
+            if !shared.queue.lock().frames.is_empty() {
+                shared.write(false).await;
+            }
         }
     }
 
@@ -159,48 +165,53 @@ impl AuditLog {
     /// Reads the entries of one file, if it exists. The newest file has `age` 0.
     pub(crate) async fn read(&self, age: usize) -> io::Result<Option<Vec<EncodedAuditEntry>>> {
         let Some(shared) = &self.0 else { return Ok(None) };
-        shared.write(false).await;
-        shared.with_files(move |files| Ok(files.read(age)?.map(split))).await
+        let entries = |file: &Slot| Ok(split(file.read()?.unwrap_or_default()));
+        shared.read(move |files| files.get(age).map(entries).transpose()).await
     }
 
     /// Returns the first index of each file, newest file first.
     pub(crate) async fn first_indexes(&self) -> io::Result<Vec<LogIndex>> {
         let Some(shared) = &self.0 else { return Ok(Vec::new()) };
-        shared.write(false).await;
-        shared.with_files(Files::first_indexes).await
+        shared.read(|files| Ok(files.iter().map(|file| LogIndex(file.first)).collect())).await
     }
 
     /// Returns the intact ranges up to `upto`, oldest first.
     pub(crate) async fn verify(&self, upto: LogIndex) -> io::Result<Vec<AuditRange>> {
         let Some(shared) = &self.0 else { return Ok(Vec::new()) };
-        shared.write(false).await;
-        shared.with_files(move |files| intact_ranges(files, upto)).await
+        shared.read(move |files| intact_ranges(files, upto)).await
     }
 }
 
 impl Shared {
-    async fn write(&self, is_durable: bool) {
-        let _guard = self.write_lock.lock().await;
-        let frames = {
-            let mut queue = self.queue.lock();
-            queue.bytes = 0;
-            std::mem::take(&mut queue.frames)
-        };
-        if frames.is_empty() && !is_durable {
-            return;
-        }
-        let files = self.files.clone();
-        let job = Box::new(move || files.lock().append_or_warn(&frames, is_durable));
-        self.executor.blocking(job).await;
+    async fn write(self: &Arc<Self>, is_durable: bool) {
+        let shared = self.clone();
+        self.executor.blocking(Box::new(move || shared.write_queued(is_durable))).await;
     }
 
-    /// Runs a job on the files in a thread that may block.
-    async fn with_files<T: Send + 'static>(
-        &self,
-        job: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
+    fn write_queued(&self, is_durable: bool) {
+        // Emptying the queue under this lock keeps the writes in order.
+        let mut files = self.files.lock();
+        let Queue { frames, .. } = std::mem::take(&mut *self.queue.lock());
+        if is_durable || !frames.is_empty() {
+            files.append_or_warn(&frames, is_durable);
+        }
+    }
+
+    /// Runs a job on the current files, newest first, in a thread that may block.
+    async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&[Slot]) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let files = self.files.clone();
-        self.executor.run(move || job(&mut files.lock())).await?
+        let permit = self.readers.clone().acquire_owned().await.map_err(io::Error::other)?;
+        let shared = self.clone();
+        let reading = move || {
+            // The job owns the permit, because it continues if the reader gives up.
+            let _permit = permit;
+            shared.write_queued(false);
+            let files = shared.files.lock().by_age()?;
+            job(&files)
+        };
+        self.executor.run(reading).await?
     }
 }
 
@@ -210,7 +221,7 @@ impl Shared {
 /// Any I/O error, or `ResourceBusy` if a master has the files open.
 pub fn verify_audit_log(work_dir: &Path) -> io::Result<Vec<AuditRange>> {
     let mut files = Files::new(Environment::os().disk, work_dir.to_owned(), 1);
-    intact_ranges(&mut files, LogIndex(u64::MAX))
+    intact_ranges(&files.by_age()?, LogIndex(u64::MAX))
 }
 
 fn split(file: Vec<u8>) -> Vec<EncodedAuditEntry> {
@@ -223,10 +234,14 @@ fn split(file: Vec<u8>) -> Vec<EncodedAuditEntry> {
     entries.collect()
 }
 
-fn intact_ranges(files: &mut Files, upto: LogIndex) -> io::Result<Vec<AuditRange>> {
+fn intact_ranges(files: &[Slot], upto: LogIndex) -> io::Result<Vec<AuditRange>> {
     let mut ranges: Vec<AuditRange> = Vec::new();
-    for age in (0..files::FILE_COUNT).rev() {
-        let Some(bytes) = files.read(age)? else { continue };
+    for file in files.iter().rev() {
+        let Some(bytes) = file.read()? else {
+            // The older files are gone too, so this is no gap.
+            ranges.clear();
+            continue;
+        };
         for frame in files::frames(&bytes).take_while(|frame| frame.index <= upto.0) {
             let (index, digest) = (
                 LogIndex(frame.index),

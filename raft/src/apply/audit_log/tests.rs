@@ -108,3 +108,25 @@ async fn changes_and_gaps_break_the_chain() {
     std::fs::write(&path, bytes).unwrap();
     assert_eq!(fixture.verify().await.len(), 3, "the first entry is a range of its own");
 }
+
+#[tokio::test]
+async fn a_hung_reader_delays_no_write_and_skips_reused_files() {
+    let mut fixture = Fixture::new(8 << 10);
+    fixture.add(0);
+    let shared = fixture.audit_log.0.clone().unwrap();
+    let (started, has_started) = tokio::sync::oneshot::channel();
+    let (release, released) = std::sync::mpsc::channel();
+    let reader = shared.read(move |files| {
+        started.send(()).unwrap();
+        released.recv().unwrap();
+        files[0].read()
+    });
+    let writer = async {
+        has_started.await.unwrap();
+        (1..500).for_each(|number| fixture.add(number));
+        fixture.audit_log.sync().await;
+        assert_eq!(fixture.verify().await.len(), 1);
+        release.send(()).unwrap();
+    };
+    assert_eq!(tokio::join!(reader, writer).0.unwrap(), None);
+}
