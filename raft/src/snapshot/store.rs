@@ -1,5 +1,5 @@
 //! The snapshot database. A snapshot is replaced in one durable transaction, before the log entries
-//! that it covers are purged.
+//! that it covers are purged, and never by an older one.
 //!
 //! Table `snapshot_head` holds one `holdfast.raft.SnapshotHead` under the key `head`. Table
 //! `snapshot_chunks` maps a chunk's number (u64, from 0) to its SHA-256 (32 bytes) followed by its
@@ -63,12 +63,15 @@ pub(crate) struct AppliedPosition {
     pub(crate) digest: Checksum,
 }
 
+impl AppliedPosition {
+    pub(crate) fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.last, last_membership: self.membership.clone() }
+    }
+}
+
 impl SnapshotHeader {
     pub(crate) fn meta(&self) -> SnapshotMeta {
-        SnapshotMeta {
-            last_log_id: self.position.last,
-            last_membership: self.position.membership.clone(),
-        }
+        self.position.meta()
     }
 
     pub(crate) fn to_wire(&self) -> wire::SnapshotHead {
@@ -177,6 +180,8 @@ pub(crate) struct SnapshotStore {
     /// `None` once closed.
     database: RwLock<Option<Database>>,
     head: RwLock<Option<SnapshotHeader>>,
+    /// Held from the comparison with `head` until its update.
+    writing: Mutex<()>,
     /// Number of active leases.
     leases: AtomicUsize,
     /// The snapshot of an interrupted transfer and the deadline for resuming it. The deadline runs
@@ -220,6 +225,7 @@ impl SnapshotStore {
             executor: environment.executor.clone(),
             database: RwLock::new(Some(database)),
             head: RwLock::new(head),
+            writing: Mutex::default(),
             leases: AtomicUsize::new(0),
             retained: Mutex::default(),
         })
@@ -270,8 +276,33 @@ impl SnapshotStore {
         head.as_ref().map(|head| head.position.membership.membership().clone())
     }
 
-    /// Replaces the snapshot durably. On failure the old one remains, but the file must not be
-    /// written again.
+    /// Stores a snapshot of the local state if it is newer than the stored one, and returns the
+    /// header that is stored afterwards. The leader's snapshot may have arrived during the build,
+    /// and the log may be purged up to it.
+    pub(crate) fn advance(
+        &self,
+        position: AppliedPosition,
+        chunks: impl Iterator<Item = Chunk>,
+    ) -> io::Result<SnapshotHeader> {
+        let _writing = self.writing.lock();
+        let kept = self.head().filter(|head| head.position.last >= position.last);
+        kept.map_or_else(|| self.replace(position, chunks), Ok)
+    }
+
+    /// Like [`Self::advance`], for the leader's snapshot. It also replaces one at the same
+    /// position, which may hold a diverged state.
+    pub(crate) fn install(
+        &self,
+        position: AppliedPosition,
+        chunks: impl Iterator<Item = Chunk>,
+    ) -> io::Result<SnapshotHeader> {
+        let _writing = self.writing.lock();
+        let kept = self.head().filter(|head| head.position.last > position.last);
+        kept.map_or_else(|| self.replace(position, chunks), Ok)
+    }
+
+    /// Replaces the snapshot durably, at any position, so only offline commands call it directly.
+    /// On failure the old one remains, but the file must not be written again.
     pub(crate) fn replace(
         &self,
         position: AppliedPosition,

@@ -131,12 +131,20 @@ impl<M: Machine> StateMachine<M> {
         handle: SnapshotHandle,
         log: &mut LogStore<M>,
     ) -> io::Result<()> {
+        // A build of the diverged state replaces any older snapshot when it ends.
+        let last = handle.head.position.last;
+        if last < *self.shared.last_build.lock() {
+            return Err(io::Error::other("the leader's snapshot is older than a local build"));
+        }
         let snapshots = self.shared.snapshots.clone();
         let built = self.blocking(move || -> io::Result<AppliedState<M>> {
             let chunks: Vec<Chunk> = handle.read_all()?;
             let machine = M::from_chunks(chunks.iter().cloned())
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            let head = snapshots.replace(handle.head.position, chunks.into_iter())?;
+            let head = snapshots.install(handle.head.position, chunks.into_iter())?;
+            if head.position.last != last {
+                return Err(io::Error::other("the leader's snapshot is older than the stored one"));
+            }
             Ok(AppliedState::new(machine, head.position))
         });
         let mut rebuilt = Box::new(built.await??);

@@ -6,6 +6,8 @@
 //! but reads the published position or sends a job to the `apply` thread.
 
 mod digests;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::path::Path;
@@ -48,6 +50,8 @@ struct Shared<M: Machine> {
     applied: watch::Sender<Option<LogId>>,
     summary: Mutex<Summary>,
     snapshots: Arc<SnapshotStore>,
+    /// The position of the newest build, which may still be running.
+    last_build: Mutex<Option<LogId>>,
     audit_log: AuditLog,
     quarantine: Quarantine,
     executor: Arc<dyn Executor>,
@@ -266,6 +270,7 @@ impl<M: Machine> StateMachine<M> {
                 worker: Worker::start(environment.executor.as_ref()).map_err(io)?,
                 applied,
                 snapshots,
+                last_build: Mutex::default(),
                 audit_log,
                 quarantine,
                 executor: environment.executor.clone(),
@@ -393,13 +398,14 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for SnapshotBuilder<M> {
 impl<M: Machine> StateMachine<M> {
     async fn store(&self, captured: CapturedState<M>) -> io::Result<StoredSnapshot> {
         let CapturedState { position, snapshot } = captured;
+        // If a newer snapshot stays, openraft still gets this position, which it has seen applied.
+        let meta = position.meta();
         // The log is purged after a snapshot, so the audit log must be durable first.
         self.shared.audit_log.sync().await;
         let snapshots = self.shared.snapshots.clone();
         let stored =
-            self.blocking(move || snapshots.replace(position, M::chunks(&snapshot))).await?;
+            self.blocking(move || snapshots.advance(position, M::chunks(&snapshot))).await?;
         let head = stored.map_err(|error| self.fail(FatalError::Snapshot(error)))?;
-        let meta = head.meta();
         let source = SnapshotSource::Stored(self.shared.snapshots.clone());
         Ok(Snapshot { meta, snapshot: SnapshotHandle { head, source } })
     }
@@ -437,7 +443,10 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<M> {
         let captured = self.on_apply_thread(|shared| {
             let state = shared.state.lock();
-            (!state.is_quarantined).then(|| state.capture_now())
+            (!state.is_quarantined).then(|| {
+                *shared.last_build.lock() = state.position.last;
+                state.capture_now()
+            })
         });
         SnapshotBuilder { captured: captured.await.ok().flatten(), state: self.clone() }
     }
@@ -460,8 +469,8 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
                 let chunks: Vec<Chunk> = handle.read_all()?;
                 let machine = M::from_chunks(chunks.iter().cloned())
                     .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-                let head = snapshots.replace(handle.head.position.clone(), chunks.into_iter())?;
-                Ok((machine, head.position))
+                snapshots.install(handle.head.position.clone(), chunks.into_iter())?;
+                Ok((machine, handle.head.position))
             })
             .await?
             .map_err(|error| self.fail(FatalError::Snapshot(error)))?;
