@@ -136,6 +136,8 @@ pub(crate) struct Handle {
     /// The name of the master that last accepted a stream.
     pub(crate) master_hostname: Arc<Mutex<Option<String>>>,
     pub(crate) hints: Arc<Hints>,
+    /// Held by the running scrape of each format of the metrics.
+    pub(crate) scrapes: [Arc<tokio::sync::Mutex<()>>; 2],
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) state: watch::Receiver<State>,
     pub(super) masters: watch::Receiver<Vec<String>>,
@@ -162,6 +164,7 @@ impl Handle {
             principals: None,
             master_hostname: Arc::default(),
             hints: Arc::default(),
+            scrapes: Default::default(),
             inputs,
             state,
             masters,

@@ -31,6 +31,8 @@ use crate::network::{self, Handshake};
 const FILE: &str = "dismissed";
 /// Maximum bytes read from the marker file.
 const REASON_BYTES_MAX: u64 = 1024;
+/// The longest time for which writing the marker delays the exit.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct RemovalWatcher<M: Machine> {
     pub(crate) id: u64,
@@ -61,10 +63,14 @@ impl<M: Machine> RemovalWatcher<M> {
             }
         };
         // Without the marker, each restart would serve until it detects this again.
-        if let Err(error) = write_marker(self.environment.disk.as_ref(), &self.work_dir, &reason) {
+        let Environment { disk, executor, fatal, .. } = self.environment;
+        let (dir, text) = (self.work_dir, reason.to_string());
+        let writing = executor.run(move || write_marker(disk.as_ref(), &dir, &text));
+        let written = async { tokio::time::timeout(MARKER_TIMEOUT, writing).await?? };
+        if let Err(error) = written.await {
             tracing::warn!(%error, "cannot write the removal marker to the work directory");
         }
-        self.environment.fatal.fatal(&reason);
+        fatal.fatal(&reason);
         std::future::pending().await
     }
 
@@ -124,7 +130,7 @@ fn index_of(membership: &StoredMembership) -> Option<u64> {
     membership.log_id().map(|id| id.index)
 }
 
-fn write_marker(disk: &dyn Disk, work_dir: &Path, reason: &FatalError) -> io::Result<()> {
+fn write_marker(disk: &dyn Disk, work_dir: &Path, reason: &str) -> io::Result<()> {
     let file = open_file(disk, &work_dir.join(FILE)).map_err(io::Error::other)?;
     file.write(0, format!("{reason}\n").as_bytes())?;
     file.sync_data()

@@ -37,6 +37,8 @@ pub(crate) struct SnapshotDownload {
     open: Mutex<Option<DownloadFile>>,
     /// Allows one transfer at a time.
     receiving: Arc<tokio::sync::Mutex<()>>,
+    /// Allows one job of [`Self::run`] at a time.
+    running: Arc<tokio::sync::Mutex<()>>,
     received: AtomicU64,
     resumed: AtomicU64,
 }
@@ -67,6 +69,7 @@ impl SnapshotDownload {
             executor: environment.executor.clone(),
             open: Mutex::default(),
             receiving: Arc::default(),
+            running: Arc::default(),
             received: AtomicU64::new(0),
             resumed: AtomicU64::new(0),
         }
@@ -75,6 +78,20 @@ impl SnapshotDownload {
     /// Waits for exclusive use of the download.
     pub(crate) async fn lock(&self) -> OwnedMutexGuard<()> {
         self.receiving.clone().lock_owned().await
+    }
+
+    /// Runs methods that use the file outside the consensus thread. Jobs run in order, also if
+    /// their callers give up, so the retries of a peer take only one thread on a hung disk.
+    pub(crate) async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (turn, download) = (self.running.clone().lock_owned().await, self.clone());
+        let job = move || {
+            let _turn = turn;
+            job(&download)
+        };
+        self.executor.run(job).await?
     }
 
     /// Discards the download unless it is newer than `newest`, the stored snapshot.
@@ -310,6 +327,21 @@ mod tests {
 
     fn open(dir: &Path) -> SnapshotDownload {
         SnapshotDownload::new(&Environment::os(), dir)
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_job_keeps_its_turn_but_not_the_runtime() {
+        use futures::FutureExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let download = Arc::new(open(dir.path()));
+        let (release, released) = std::sync::mpsc::channel();
+        let hung = download.run(move |it| {
+            released.recv().unwrap();
+            it.begin(&head(&chunks(0)), 0)
+        });
+        assert!(hung.now_or_never().is_none() && download.running.try_lock().is_err());
+        release.send(()).unwrap();
+        assert!(download.run(SnapshotDownload::current).await.unwrap().is_some());
     }
 
     #[test]

@@ -192,7 +192,7 @@ impl ExecutorMonitor {
             }
             Found::Lost(session) => {
                 if self.forward_events().await == LogState::Ended {
-                    return remove_secrets(&self.run_dir);
+                    return drop(spawn_blocking(move || remove_secrets(&self.run_dir)).await);
                 }
                 (session, ExecutorRecovery::Vanished)
             }
@@ -306,7 +306,11 @@ impl ExecutorMonitor {
 
     /// Forwards new events to the core.
     async fn forward_events(&mut self) -> LogState {
-        let (records, state) = match records::read_after(&self.run_dir, self.last_event) {
+        let (run_dir, last_event) = (self.run_dir.clone(), self.last_event);
+        let read = spawn_blocking(move || records::read_after(&run_dir, last_event)).await;
+        // The runtime is shutting down, which says nothing about the executor.
+        let Ok(read) = read else { return std::future::pending().await };
+        let (records, state) = match read {
             Ok(log) => (log.records, log.damaged.map_or(LogState::Open, LogState::Damaged)),
             Err(error) => {
                 error!(executor = %self.name, %error, "cannot read the supervisor's event log");
