@@ -2,9 +2,9 @@
 """Gives three masters and three etcd members the same partial faults, and prints a table.
 
 Each measurement has a new cluster with default settings, on hosts in network namespaces. Writes of
-about 3 KB go to the members in turn. None waits for an earlier one, so the client's timeout hides
-nothing. The pause is the longest time without an acknowledgement, from the start of the fault.
-Elections are counted in terms, so failed ones count too.
+about 3 KB go to the members in turn, and follow one redirect. None waits for an earlier one, so the
+client's timeout hides nothing. The pause is the longest time without an acknowledgement, from the
+start of the fault. Elections are counted in terms, so failed ones count too.
 
 Needs root, and Debian's etcd-server, iproute2, nftables and strace. Exits with 1 if Holdfast
 misses a limit. The rows without a limit are for comparison with --previous.
@@ -31,6 +31,7 @@ from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "workloads"))
 sys.dont_write_bytecode = True
@@ -90,7 +91,9 @@ class Cluster(ABC):
             with child:
                 child.kill()
 
-    def call(self, host: str, path: str, body: Any = None, timeout: float = 2) -> Any:
+    def call(
+        self, host: str, path: str, body: Any = None, timeout: float = 2, follows: bool = True
+    ) -> Any:
         method, data = ("GET", None) if body is None else ("POST", json.dumps(body))
         try:
             with closing(HTTPConnection(host, self.port, timeout=timeout)) as connection:
@@ -99,6 +102,9 @@ class Cluster(ABC):
                 text = response.read()
         except (OSError, HTTPException) as error:
             raise hosts.Failed(f"{host}{path}: {error}") from error
+        leader = urlsplit(response.getheader("location", "")).hostname
+        if response.status == 307 and leader and follows:
+            return self.call(leader, path, body, timeout, follows=False)
         hosts.require(response.status in (200, 202), f"{host}{path}: {response.status} {text!r}")
         return json.loads(text or "null")
 
