@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::cluster::loop_disk::FileSystem;
-use crate::drills::storm::power_loss;
+use crate::drills::storm::{degraded, power_loss};
 use crate::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
     framework_failover, large_state, leader_kill, lost_answers, machine_loss, masters_wiped,
@@ -49,6 +49,8 @@ pub enum Drill {
     DiskFull,
     /// Cuts the power of hosts, which lose their unsynced writes.
     PowerLoss,
+    /// Slows or blocks parts of masters.
+    Degraded,
     /// Drops all packets to one of the leader's ports.
     DroppedPackets,
     /// Drops the masters' responses to a starting agent.
@@ -62,7 +64,7 @@ pub enum Drill {
 impl Drill {
     /// All drills, broadest first. `masters-wiped` and `power-loss` must precede `replace-members`,
     /// because masters that joined an existing cluster cannot bootstrap a new one.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Storm,
         Self::Partitions,
         Self::KillStorm,
@@ -79,6 +81,7 @@ impl Drill {
         Self::MastersWiped,
         Self::DiskFull,
         Self::PowerLoss,
+        Self::Degraded,
         Self::DroppedPackets,
         Self::LostAnswers,
         Self::ReplaceMembers,
@@ -113,6 +116,7 @@ impl Drill {
             Self::MastersWiped => "masters-wiped",
             Self::DiskFull => "disk-full",
             Self::PowerLoss => "power-loss",
+            Self::Degraded => "degraded",
             Self::DroppedPackets => "dropped-packets",
             Self::LostAnswers => "lost-answers",
             Self::QuietLeader => "quiet-leader",
@@ -143,6 +147,7 @@ impl Drill {
             Self::MastersWiped => "All masters' directories are wiped or rolled back",
             Self::DiskFull => "The disk of an agent, the leader or a follower fills up",
             Self::PowerLoss => "One, most or all hosts lose power and their unsynced writes",
+            Self::Degraded => "A disk, thread, log, link or CPU of masters is slow or hangs",
             Self::DroppedPackets => "A port of the leader silently drops all packets",
             Self::LostAnswers => "A starting agent gets no response to its registrations",
             Self::QuietLeader => "No fault: a busy machine must not cause an election",
@@ -162,6 +167,7 @@ impl Drill {
             Self::ReplaceMembers | Self::DiskFull | Self::LostAnswers => 6,
             Self::AgentPartition | Self::MastersWiped => 5,
             Self::PowerLoss => power_loss::ROUND_TIME.as_secs(),
+            Self::Degraded => degraded::ROUND_TIME.as_secs(),
             Self::AgentReboot
             | Self::StaleCheckpoint
             | Self::ServiceFailover
@@ -235,6 +241,10 @@ impl Drill {
             Self::DiskFull => disk_full::run(options).await?.into(),
             Self::PowerLoss => {
                 Box::pin(power_loss::run(options, FileSystem::default(), None)).await?.into()
+            }
+            Self::Degraded => {
+                let cases = degraded::random_cases(&options);
+                Box::pin(degraded::run(options, cases, None)).await?.into()
             }
             Self::DroppedPackets => dropped_packets::run(options).await?.into(),
             Self::LostAnswers => lost_answers::run(options).await?.into(),

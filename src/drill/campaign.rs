@@ -155,15 +155,9 @@ async fn run_all(
     record: &Record,
 ) -> Result<Run, Failure> {
     let seed = flags.seed.unwrap_or_else(|| rand::rng().random());
-    let cluster = Cluster::open(dir).map_err(|error| refused(&error))?;
-    let members = cluster.members().map(|member| cluster.name(member)).collect();
-    let client = Client::of_master(cluster.argv(Member::Master(0)))
-        .and_then(|client| client.with_timeout(MONITOR_TIMEOUT))
-        .map_err(|error| refused(&error))?;
-    drop(cluster);
-    let (started_at, start_offset) = (SystemTime::now(), record.now());
-    let monitor = Monitor::start(dir, client, record.clone());
-    let mut drill_runs = Vec::new();
+    let (names, minutes) = (flags.names.join(" "), flags.minutes.as_secs_f64() / 60.0);
+    let command = format!("holdfast drill run {names} --minutes {minutes} --seed {seed}");
+    let (mut run, monitor) = begin_run(command, dir, record).map_err(|error| refused(&error))?;
     let weights: u32 = drills.iter().map(|drill| drill.weight()).sum();
     for drill in drills.iter().take_while(|_| record.is_running()) {
         let time = flags.minutes * drill.weight() / weights.max(1);
@@ -189,24 +183,36 @@ async fn run_all(
         };
         cli::print(&line(&drill_run))?;
         let is_broken = !drill_run.summary.violations.is_empty();
-        drill_runs.push(drill_run);
+        run.drills.push(drill_run);
         if is_broken {
             // The cluster may be damaged, so later drills would only repeat the violation.
             break;
         }
     }
     drop(monitor);
-    let names = flags.names.join(" ");
-    let minutes = flags.minutes.as_secs_f64() / 60.0;
-    Ok(Run {
-        command: format!("holdfast drill run {names} --minutes {minutes} --seed {seed}"),
-        started_at,
-        duration: record.now() - start_offset,
-        members,
-        drills: drill_runs,
+    Ok(Run { duration: record.now(), recording: record.snapshot(), ..run })
+}
+
+/// Starts to monitor the cluster, and returns a run that has no drills yet.
+pub(super) fn begin_run(
+    command: String,
+    dir: &Path,
+    record: &Record,
+) -> Result<(Run, Monitor), String> {
+    let cluster = Cluster::open(dir).map_err(|error| format!("{error:#}"))?;
+    let client = Client::of_master(cluster.argv(Member::Master(0)))
+        .and_then(|client| client.with_timeout(MONITOR_TIMEOUT))
+        .map_err(|error| format!("{error:#}"))?;
+    let run = Run {
+        command,
+        started_at: SystemTime::now(),
+        duration: Duration::ZERO,
+        members: cluster.members().map(|member| cluster.name(member)).collect(),
+        drills: Vec::new(),
         recording: record.snapshot(),
         headline: None,
-    })
+    };
+    Ok((run, Monitor::start(dir, client, record.clone())))
 }
 
 /// Formats the result of one drill.

@@ -2,6 +2,7 @@
 //!
 //! - `campaign.rs`: `drill list` and `drill run`
 //! - `single.rs`: `drill NAME`
+//! - `degraded.rs`: the flags and reports of `drill degraded`
 
 use chaos::catalog::Drill;
 use clap::Command;
@@ -11,6 +12,7 @@ use crate::exit::Failure;
 use crate::flags::Process;
 
 mod campaign;
+mod degraded;
 mod single;
 
 /// `holdfast drill list` has no flags.

@@ -14,6 +14,7 @@ use chaos::report::record::Record;
 use clap::Command;
 
 use super::campaign::handle_interrupts;
+use super::degraded::Degraded;
 use crate::cli;
 use crate::exit::Failure;
 use crate::flags::Process;
@@ -178,6 +179,11 @@ fn process(drill: Drill) -> Option<Process> {
             "drill power-loss",
             "Cuts the power of one, most and all hosts, and checks that nothing is lost",
         ),
+        Drill::Degraded => (
+            "drill degraded",
+            "Slows or blocks a part of the leader, a follower and all masters, and checks that \
+             writes resume whenever a majority can commit",
+        ),
         _ => return None,
     };
     Some(Process { name, about, example: example(drill) })
@@ -190,6 +196,7 @@ fn example(drill: Drill) -> &'static str {
         Drill::ReplaceMembers => "--rounds 1",
         Drill::QuietLeader => "--for 30mins",
         Drill::PowerLoss => "--rounds 20 --file-system xfs",
+        Drill::Degraded => "--faults hung-disk,lossy --on leader",
         _ => "--rounds 50",
     }
 }
@@ -200,6 +207,7 @@ pub(super) fn command(drill: Drill) -> Option<Command> {
         Drill::FrameworkFailover => process.command::<Failover>(),
         Drill::QuietLeader => process.command::<Quiet>(),
         Drill::PowerLoss => process.command::<PowerLoss>(),
+        Drill::Degraded => process.command::<Degraded>(),
         Drill::ReplaceMembers => process.command::<Rounds<true>>(),
         _ => process.command::<Rounds>(),
     })
@@ -223,6 +231,7 @@ pub(super) async fn run(drill: Drill, argv: &[String]) -> Result<(), Failure> {
         }
         Drill::ReplaceMembers => run_rounds(process.parse::<Rounds<true>>(argv)?.0.options()).await,
         Drill::PowerLoss => Ok(process.parse::<PowerLoss>(argv)?.0.run().await?),
+        Drill::Degraded => Ok(process.parse::<Degraded>(argv)?.0.run(argv).await?),
         _ => run_rounds(process.parse::<Rounds>(argv)?.0.options()).await,
     };
     let summary = summary.map_err(|error| Failure::Refused(format!("drill {name}: {error:#}")))?;

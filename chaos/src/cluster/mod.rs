@@ -7,6 +7,7 @@
 //! - `namespace.rs`: mount and network namespaces
 //! - `proxy.rs`: TCP proxies that inject network faults
 //! - `network.rs`: a virtual network between all processes
+//! - `throttle.rs`: delayed system calls, CPU limits and blocked logs
 
 pub mod disk;
 pub mod loop_disk;
@@ -14,6 +15,7 @@ pub mod namespace;
 pub mod network;
 pub mod process;
 pub mod proxy;
+pub(crate) mod throttle;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -113,14 +113,19 @@ impl Network {
         }
     }
 
+    /// Restores all links. Unlike [`Self::heal`], this runs no program and takes no time.
+    pub fn open_links(&self) {
+        for state in self.link_states.values() {
+            state.send_replace(LinkState::Open);
+        }
+    }
+
     /// Restores all links and removes the packet filter.
     ///
     /// # Errors
     /// Fails if the packet filter cannot be changed.
     pub fn heal(&self) -> anyhow::Result<()> {
-        for state in self.link_states.values() {
-            state.send_replace(LinkState::Open);
-        }
+        self.open_links();
         if self.has_filter { self.filter(NO_FILTER) } else { Ok(()) }
     }
 

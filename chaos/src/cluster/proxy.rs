@@ -21,6 +21,15 @@ use crate::wait;
 /// Bytes passed on at once.
 const CHUNK_BYTES: usize = 16 << 10;
 
+/// The most that a [`LinkState::SmallOnly`] link passes at once: about one packet.
+const SMALL_BYTES: usize = 1_400;
+
+/// The share of transmissions that a [`LinkState::Lossy`] link loses.
+const LOSS: f64 = 0.1;
+
+/// TCP's timeouts for repeated losses of one packet, in milliseconds. The next attempt succeeds.
+const RETRANSMISSIONS_MS: [u64; 3] = [200, 400, 800];
+
 /// The state of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkState {
@@ -36,6 +45,10 @@ pub enum LinkState {
     CalleeOnly,
     /// Forwards data after this delay.
     Slow(Duration),
+    /// Delays random data, as the retransmission of lost packets does.
+    Lossy,
+    /// Holds back a large message and all that follows it on its connection, as a wrong MTU does.
+    SmallOnly,
 }
 
 /// The sender of data on a connection.
@@ -46,9 +59,10 @@ enum Side {
 }
 
 impl LinkState {
-    fn passes(self, side: Side) -> bool {
+    fn passes(self, side: Side, bytes: usize) -> bool {
         match self {
-            Self::Open | Self::Slow(_) => true,
+            Self::Open | Self::Slow(_) | Self::Lossy => true,
+            Self::SmallOnly => bytes <= SMALL_BYTES,
             Self::Cut | Self::Broken => false,
             Self::CallerOnly => side == Side::Caller,
             Self::CalleeOnly => side == Side::Callee,
@@ -61,7 +75,12 @@ impl LinkState {
         match self {
             Self::CallerOnly => Self::CalleeOnly,
             Self::CalleeOnly => Self::CallerOnly,
-            Self::Open | Self::Cut | Self::Broken | Self::Slow(_) => self,
+            Self::Open
+            | Self::Cut
+            | Self::Broken
+            | Self::Slow(_)
+            | Self::Lossy
+            | Self::SmallOnly => self,
         }
     }
 }
@@ -230,9 +249,17 @@ async fn forward(
     loop {
         let count = from.read(&mut chunk).await.unwrap_or_default();
         // The end of the stream is also held back while the link is blocked.
-        let passing = state.wait_for(|state| state.passes(side)).await.map(|state| *state);
+        let passing = state.wait_for(|state| state.passes(side, count)).await.map(|state| *state);
         match passing {
             Ok(LinkState::Slow(time)) => wait::sleep(time).await,
+            Ok(LinkState::Lossy) => {
+                for timeout in RETRANSMISSIONS_MS {
+                    if !rand::random_bool(LOSS) {
+                        break;
+                    }
+                    wait::sleep(Duration::from_millis(timeout)).await;
+                }
+            }
             Ok(_) => {}
             Err(_) => return,
         }

@@ -19,14 +19,13 @@ pub(super) async fn set_up_with(
     kill_all(fixture).await?;
     let network = match Network::create(&fixture.cluster).await {
         Ok(network) => {
-            let wrappers = fixture.cluster.members().map(|member| {
-                let mut wrapper = network.wrapper(member);
+            for member in fixture.cluster.members() {
+                let wrapper = fixture.wrappers.entry(member).or_default();
+                wrapper.extend(network.wrapper(member));
                 if matches!(member, Member::Master(_)) && !settings.is_empty() {
                     wrapper.extend(["env"].iter().chain(settings).map(|word| (*word).to_owned()));
                 }
-                (member, wrapper)
-            });
-            fixture.wrappers = wrappers.collect();
+            }
             Some(network)
         }
         Err(reason) => {

@@ -2,7 +2,7 @@
 //! removes what it created.
 //!
 //! - On masters: `leader_kill`, `framework_failover`, `replace_members`, `quiet_leader`,
-//!   `masters_wiped`, `large_state`, `dropped_packets`
+//!   `masters_wiped`, `large_state`, `dropped_packets`, `storm::degraded`
 //! - On agents: `agent_kill`, `agent_reboot`, `agent_partition`, `stale_checkpoint`, `lost_answers`
 //! - On both: `disk_full`, `storm` with `power_loss`, `service_failover`, `volume_move`,
 //!   `machine_loss`

@@ -139,6 +139,24 @@ async fn interrupted_run_cleans_up() {
 }
 
 #[tokio::test]
+async fn degraded_reports_a_pause_and_skips_faults_without_tools() {
+    let dev = DevCluster::start(3, 1);
+    let path = dev.dir().join("report.json");
+    let faults = "--faults=hung-disk,blocked-log,lossy";
+    let mut drill = command(&["drill", "degraded", faults, "--on=leader", "--report"]);
+    drill.arg(&path).arg("--dir").arg(dev.dir()).env("PATH", dev.dir());
+    assert_success(&drill.output().unwrap());
+    let report: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
+    let [case] = report["cases"].as_array().unwrap().as_slice() else { panic!("{report}") };
+    assert!(case["fault"] == "blocked-log" && case["resumed"] == true, "{report}");
+    assert!(case["pause_ms"].is_u64() && case["elections"].is_u64(), "{report}");
+    for reason in ["hung-disk: needs strace", "lossy: needs root"] {
+        assert!(report["skipped"].to_string().contains(reason), "{report}");
+    }
+    assert_eq!(dev.read("/api/v1/reservations").await, Value::Array(Vec::new()));
+}
+
+#[tokio::test]
 async fn power_loss_is_skipped_without_root_or_tools() {
     let dev = DevCluster::start(1, 1);
     let mut drill = command(&["drill", "power-loss", "--dir"]);

@@ -23,6 +23,8 @@ pub(super) struct Baseline {
     log_offsets: BTreeMap<String, u64>,
     /// Counters of each master, by its process id.
     counters: BTreeMap<(u32, String), f64>,
+    /// Processes that have a reason to log errors in this round. They still must not panic.
+    pub(super) degraded: Vec<Member>,
 }
 
 /// Compares every list of reservations, and the metrics, with `/slaves`.
@@ -197,7 +199,10 @@ impl Baseline {
             *read += file.read_to_end(&mut bytes)? as u64;
             let text = String::from_utf8_lossy(&bytes);
             count += text.lines().count();
-            let is_error = |line: &&str| line.contains("ERROR") || line.contains("panicked at");
+            let is_healthy = !self.degraded.contains(&member);
+            let is_error = |line: &&str| {
+                (is_healthy && line.contains("ERROR")) || line.contains("panicked at")
+            };
             let name = fixture.cluster.name(member);
             errors.extend(text.lines().filter(is_error).map(|line| format!("{name}: {line}")));
         }

@@ -10,7 +10,9 @@
 //! - `final_checks.rs`: checks of lists, metrics and logs
 //! - `export.rs`: the history as a file
 //! - `power_loss.rs`: the drill `power-loss`, with the same workload and checks
+//! - `degraded/`: the drill `degraded`, likewise
 
+pub mod degraded;
 mod export;
 mod fault;
 mod final_checks;
@@ -78,6 +80,7 @@ struct Storm {
 struct Load {
     ledger: Ledger,
     baseline: Baseline,
+    workers: usize,
 }
 
 /// Runs rounds for `time`, cleans up, and returns a report with any violations.
@@ -124,6 +127,7 @@ impl Load {
         Self {
             ledger: Ledger::open(fixture, time, history),
             baseline: Baseline::begin(&fixture.cluster),
+            workers: WORKERS,
         }
     }
 
@@ -137,7 +141,7 @@ impl Load {
     ) -> anyhow::Result<Round> {
         send_slot_steps(fixture).await?;
         let state = self.ledger.shared_state(fixture, round)?;
-        let workers = spawn_workers(fixture, &state);
+        let workers = spawn_workers(fixture, &state, self.workers);
         state.set_phase(Phase::Running);
         let fault = inject(fixture, &state).await;
         state.set_phase(Phase::Stopped);
@@ -168,9 +172,13 @@ async fn send_slot_steps(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.collect(burst).await
 }
 
-fn spawn_workers(fixture: &mut Fixture, state: &Arc<StormState>) -> JoinSet<Vec<RecordedCall>> {
+fn spawn_workers(
+    fixture: &mut Fixture,
+    state: &Arc<StormState>,
+    count: usize,
+) -> JoinSet<Vec<RecordedCall>> {
     let mut workers = JoinSet::new();
-    for _ in 0..WORKERS {
+    for _ in 0..count {
         workers.spawn(Worker::new(Arc::clone(state), fixture.rng.random()).run());
     }
     workers

@@ -29,6 +29,8 @@ pub enum Invariant {
     CountersMonotonic,
     /// The cluster recovers without intervention.
     Heals,
+    /// Writes resume during a fault that a majority survives.
+    MajorityWrites,
     /// A failover restarts no instance.
     NoRestarts,
     /// No process exits unexpectedly.
@@ -39,7 +41,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Linearizable,
         Self::TransfersAtomic,
         Self::IdempotentKeys,
@@ -53,6 +55,7 @@ impl Invariant {
         Self::MetricsAgree,
         Self::CountersMonotonic,
         Self::Heals,
+        Self::MajorityWrites,
         Self::NoRestarts,
         Self::NoCrashes,
         Self::NoErrors,
@@ -79,6 +82,7 @@ impl Invariant {
             Self::MetricsAgree => "Metrics agree with the lists",
             Self::CountersMonotonic => "No counter decreases while its process runs",
             Self::Heals => "The cluster recovers by itself once the faults end",
+            Self::MajorityWrites => "The cluster takes writes whenever a majority can",
             Self::NoRestarts => "A failover restarts no instance of a service",
             Self::NoCrashes => "No process exits unexpectedly",
             Self::NoErrors => "No process logs an error",
@@ -118,6 +122,7 @@ impl Invariant {
                 "A leader serves, all agents are back under their ids, and nothing is pending, \
                  without manual intervention."
             }
+            Self::MajorityWrites => "One check is one fault that lasts until writes resume.",
             Self::NoRestarts => "One check is one running instance after one failover.",
             Self::NoCrashes => "A service manager's restart would hide such a crash.",
             Self::NoErrors => "An ERROR line means that an operator must act.",
