@@ -154,6 +154,8 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     background.spawn(acl_sync::watch_principals(handle.clone(), principals));
     background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     background.spawn(handle.clone().run_membership_worker());
+    background.spawn(handle.clone().watch_loop());
+    background.spawn(fitness::port::watch(node.clone()));
     background.spawn(process::lookups::run(node.clone()));
     background.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));
     let service = service(&handle, &config).with_ui(ui);

@@ -534,6 +534,20 @@ pub struct Hello {
     /// In the response to Greet: why this node would reject the caller's other calls, if it would.
     #[prost(string, tag = "18")]
     pub refusal: ::prost::alloc::string::String,
+    /// The sender is stalled or has just given way, so it should lead only if no other member can.
+    #[prost(bool, tag = "19")]
+    pub is_degraded: bool,
+    /// The last term in which the sender gave way, and the name of the stage that had stalled.
+    #[prost(uint64, tag = "20")]
+    pub stalled_term: u64,
+    #[prost(string, tag = "21")]
+    pub stalled_stage: ::prost::alloc::string::String,
+    /// The term whose leader's public port the sender can no longer reach; 0 for none.
+    #[prost(uint64, tag = "22")]
+    pub unreachable_term: u64,
+    /// In the request of Greet: makes it fill full-size packets.
+    #[prost(bytes = "bytes", tag = "23")]
+    pub padding: ::prost::bytes::Bytes,
 }
 impl ::prost::Name for Hello {
     const NAME: &'static str = "Hello";
@@ -543,6 +557,32 @@ impl ::prost::Name for Hello {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/holdfast.raft.Hello".into()
+    }
+}
+/// Asks whether the recipient can do its part of a write in time. It fails the call if not.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrialRequest {
+    /// The time allowed for each stage. With 0, nothing is tested.
+    #[prost(uint64, tag = "1")]
+    pub budget_millis: u64,
+    /// Whether to test the leader's part, which includes a trial of a quorum, or a follower's.
+    #[prost(bool, tag = "2")]
+    pub as_leader: bool,
+    /// A voter that must not count towards that quorum; 0 for none.
+    #[prost(uint64, tag = "3")]
+    pub without: u64,
+    /// Makes the request fill full-size packets.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub padding: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for TrialRequest {
+    const NAME: &'static str = "TrialRequest";
+    const PACKAGE: &'static str = "holdfast.raft";
+    fn full_name() -> ::prost::alloc::string::String {
+        "holdfast.raft.TrialRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/holdfast.raft.TrialRequest".into()
     }
 }
 /// A member and its data directory.
@@ -1136,6 +1176,27 @@ pub mod raft_service_client {
                 .insert(GrpcMethod::new("holdfast.raft.RaftService", "Relay"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn trial(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TrialRequest>,
+        ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/Trial",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "Trial"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1222,6 +1283,10 @@ pub mod raft_service_server {
         async fn relay(
             &self,
             request: tonic::Request<super::Relayed>,
+        ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status>;
+        async fn trial(
+            &self,
+            request: tonic::Request<super::TrialRequest>,
         ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status>;
     }
     /// Consensus between masters, on their peer listeners.
@@ -1777,6 +1842,49 @@ pub mod raft_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RelaySvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/holdfast.raft.RaftService/Trial" => {
+                    #[allow(non_camel_case_types)]
+                    struct TrialSvc<T: RaftService>(pub Arc<T>);
+                    impl<T: RaftService> tonic::server::UnaryService<super::TrialRequest>
+                    for TrialSvc<T> {
+                        type Response = super::Empty;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TrialRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RaftService>::trial(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TrialSvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -119,8 +119,8 @@ pub struct Limits {
     /// Committed entries that may wait to be applied before a follower accepts no more. It must be
     /// well below the 1,024 commands of openraft's queue, which blocks the core when it is full.
     pub apply_backlog: u64,
-    /// Time without progress after which `apply` counts as hung. The node then neither leads nor
-    /// votes.
+    /// Time without progress after which `apply` counts as stalled, and any stage as stuck. A node
+    /// whose `apply` or disk is stuck neither campaigns nor votes.
     pub apply_stall: Duration,
 }
 

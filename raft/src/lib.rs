@@ -9,6 +9,7 @@
 //!
 //! - `machine`, `node`: the state machine trait and the handle to the local replica
 //! - `config`, `error`, `status`: settings and limits, error types, monitoring data
+//! - `progress`: the stages of a write, and their stalls
 //! - `membership`: cluster formation and membership changes
 //! - `leadership`: leader tracking, fast failover and leadership transfer
 //! - `adapter`: openraft types, encodings, and the disk, network and thread traits that let a
@@ -21,7 +22,7 @@
 //! - `apply`: applying committed entries, linearizable reads and the audit log
 //! - `snapshot`: snapshot storage, transfer and backups
 //! - `network`: gRPC between peers
-//! - `health`: disk monitoring and detection of diverged replicas
+//! - `health`: the rule of progress, full disks and detection of diverged replicas
 //! - `offline`: inspection, recovery and restore of a stopped master's work directory
 
 /// A `tracing` filter that disables openraft's own logging. openraft logs errors during a normal
@@ -43,6 +44,7 @@ pub mod membership;
 pub mod config;
 pub mod error;
 pub mod leadership;
+pub mod progress;
 pub mod status;
 
 mod network;
@@ -68,5 +70,6 @@ pub use offline::{
     DirectorySummary, EntryContent, LogEntry, Offline, ReplayError, Salvage, UnappliableEntry,
     is_initialised, salvage,
 };
+pub use progress::{Progress, Pulse, Stage, Stall};
 pub use snapshot::archive::{Archive, ArchiveError, Export};
 pub use status::{FailoverCounts, PeerStatus, Status, Timing};

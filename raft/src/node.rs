@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -26,7 +27,7 @@ use crate::config::NodeConfig;
 use crate::error::{ClusterIdError, ProposeError};
 use crate::health::disk_reserve::DiskReserve;
 use crate::health::divergence::ReplicaDigests;
-use crate::health::watchdog::Stall;
+use crate::leadership::backoff::Backoff;
 use crate::leadership::failover::FailoverCounters;
 use crate::leadership::handover::best_successor;
 use crate::leadership::{LeaderContact, Leadership, handover};
@@ -34,7 +35,8 @@ use crate::lifecycle::assembly;
 use crate::log::store::LogStore;
 use crate::machine::{AppliedBatch, Batch, Committed, Machine};
 use crate::membership::peers::Members;
-use crate::network::{Dialer, Handshake, Mailbox};
+use crate::network::{Dialer, Handshake, Mailbox, Trials};
+use crate::progress::Stage;
 use crate::snapshot::builder;
 use crate::snapshot::download::SnapshotDownload;
 use crate::snapshot::store::SnapshotStore;
@@ -54,7 +56,7 @@ impl<M: Machine> Clone for Node<M> {
 /// State shared by all clones of a `Node`.
 pub(crate) struct Inner<M: Machine> {
     pub(crate) config: NodeConfig,
-    pub(crate) timing: Timing,
+    pub(crate) backoff: Backoff<M>,
     pub(crate) failover: Arc<FailoverCounters>,
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
@@ -69,7 +71,7 @@ pub(crate) struct Inner<M: Machine> {
     pub(crate) membership_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) barrier: ReadBarrier,
-    pub(crate) stall: Arc<Stall>,
+    pub(crate) trials: Arc<Trials<M>>,
     pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) disk_reserve: Arc<DiskReserve>,
@@ -335,8 +337,7 @@ impl<M: Machine> Node<M> {
             Some(to) => Some(to.0),
             None => {
                 let (raft, timeout) = (&self.inner.raft, self.inner.config.election_timeout_max());
-                let is_full = |id: u64| self.inner.handshake.is_full(id);
-                best_successor(raft, self.inner.config.id.0, timeout, is_full, &self.inner.members)
+                best_successor(raft, &self.inner.handshake, &self.inner.members, timeout, |_| true)
             }
         };
         let target = target.ok_or(ProposeError::NoQuorum)?;
@@ -347,7 +348,8 @@ impl<M: Machine> Node<M> {
             .transfer_leader(target)
             .await
             .map_err(|_| ProposeError::Stopped)?;
-        let timeout = self.inner.config.election_timeout_max() * 2;
+        let syncs = self.inner.backoff.sync_time() * 4;
+        let timeout = self.inner.config.election_timeout_max() * 2 + syncs;
         let has_lost_leadership = |now: &Leadership| *now != Leadership::Leading { term };
         // The watch guard must not be held across an await.
         let stepped_down = async { leadership.wait_for(has_lost_leadership).await.map(drop) };
@@ -395,6 +397,12 @@ impl<M: Machine> Node<M> {
     pub async fn build_snapshot(&self) -> Result<LogIndex, ProposeError> {
         let inner = &self.inner;
         builder::build(&inner.raft, &inner.state, inner.config.heartbeat).await
+    }
+
+    /// Returns the active feature level, without waiting for the apply lock.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.inner.state.summary().level
     }
 
     /// Returns the highest feature level that all members support, or 0 if some member has not been
@@ -482,7 +490,7 @@ impl<M: Machine> Node<M> {
         } else {
             metrics.last_quorum_acked.map(|at| at.elapsed())
         };
-        let summary = inner.state.summary();
+        let (summary, stalls) = (inner.state.summary(), self.progress().stalls());
         Status {
             id: inner.config.id,
             term: Term(metrics.current_term),
@@ -499,9 +507,16 @@ impl<M: Machine> Node<M> {
             last_quorum_ack,
             staleness: if is_leading { last_quorum_ack } else { self.leader_silence() },
             cluster_id: inner.handshake.cluster_id(),
-            timing: inner.timing,
+            timing: Timing {
+                heartbeat: inner.config.heartbeat,
+                election_timeout: inner.config.election_timeout.max(inner.backoff.wait()),
+                first_sync: inner.log.first_commit_time(),
+            },
             failover: inner.failover.read(),
-            disk_stalled: inner.stall.disk_since().map(|since| since.elapsed()),
+            disk_stalled: stalls.iter().find(|it| it.stage == Stage::Log).map(|it| it.duration),
+            has_caught_up: self.progress().has_caught_up.load(Ordering::Relaxed)
+                || Some(summary.index)
+                    >= index(metrics.local_committed.max(metrics.cluster_committed)),
             snapshot_chunks: inner.download.counts(),
             is_disk_full: inner.disk_reserve.is_full(),
             quarantine: inner.digests.divergence(),

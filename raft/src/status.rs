@@ -46,9 +46,10 @@ pub struct Status {
     pub timing: Timing,
     /// Fast failover counters.
     pub failover: FailoverCounts,
-    /// How long a log write has been blocked, once that exceeds the longest election timeout and
-    /// 600 ms. A stalled node neither leads nor votes.
+    /// How long a log write has been blocked, once that counts as a stall.
     pub disk_stalled: Option<Duration>,
+    /// Whether this process has caught up with a leader at some time.
+    pub has_caught_up: bool,
     /// Snapshot chunks received since startup, and chunks skipped by resuming a transfer.
     pub snapshot_chunks: (u64, u64),
     /// Whether the disk is full. If so, this node leads only if no other can.
@@ -62,15 +63,15 @@ pub struct Status {
     pub follower_losses: u64,
 }
 
-/// The timing in effect, adjusted to the disk's fsync latency at startup.
+/// The timing in effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
-    /// Shortest election timeout; the longest is twice it.
+    /// Shortest election timeout. Failed elections raise it until the next commit.
     pub election_timeout: Duration,
-    /// 99th percentile of the small synced writes measured at startup.
-    pub sync_p99: Duration,
+    /// Duration of the first log write since the start.
+    pub first_sync: Duration,
 }
 
 /// Counters of fast failover since startup (see `leadership/failover/`).

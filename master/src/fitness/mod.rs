@@ -6,10 +6,12 @@
 //! - `report.rs`: the observations of one master
 //! - `verdict.rs`: decides who is fit, and how many masters the cluster can lose (pure)
 //! - `handover.rs`: decides when an unfit leader hands over (pure)
+//! - `port.rs`: tests the leader's public port for Raft's rule of progress
 //! - `agents.rs`: the sample of agents, and requests to their ports
 
 mod agents;
 mod handover;
+pub(crate) mod port;
 mod report;
 mod verdict;
 

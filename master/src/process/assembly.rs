@@ -47,13 +47,19 @@ pub struct Master {
 
 impl Master {
     /// Starts a master with the given dependencies. It binds no public port; pass connections to
-    /// [`Self::serve`].
+    /// [`Self::serve`]. `wrap_loop` can delay the event loop.
     ///
     /// # Errors
     /// Fails if the Raft node cannot start.
-    pub async fn start_in(config: Config, world: World) -> Result<Self, StartError> {
+    pub async fn start_in(
+        config: Config,
+        world: World,
+        wrap_loop: impl FnOnce(leader::Task) -> leader::Task,
+    ) -> Result<Self, StartError> {
         let node = start_node(&config, world.clone()).await?;
-        let handle = Handle::start(node.clone(), leader_config(&config, world.wall));
+        let handle =
+            Handle::start_wrapped(node.clone(), leader_config(&config, world.wall), wrap_loop);
+        tokio::spawn(handle.clone().watch_loop());
         tokio::spawn(handle.clone().run_membership_worker());
         let service = service(&handle, &Arc::new(config));
         tokio::spawn(service.schedule_services());

@@ -1,6 +1,7 @@
 //! Instantiates openraft's generic types for a `Machine`.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
@@ -143,4 +144,9 @@ impl<C> fmt::Display for Proposal<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "batch of {} bytes", self.bytes.len())
     }
+}
+
+/// Returns whether a majority of each set of voters meets a condition.
+pub(crate) fn is_quorum(sets: &[BTreeSet<u64>], counts: impl Fn(u64) -> bool) -> bool {
+    sets.iter().all(|set| set.iter().filter(|id| counts(**id)).count() > set.len() / 2)
 }

@@ -4,15 +4,31 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::adapter::env::Executor;
 
 /// Maximum number of queued jobs. Further callers wait.
 const QUEUE_MAX: usize = 16;
+/// How long a reader keeps its runtime's other tasks waiting.
+const READER_WAIT_MAX: Duration = Duration::from_millis(200);
 
 type Job = Box<dyn FnOnce() + Send>;
+
+/// Takes the state's lock. If `apply` holds it for long, the runtime's other tasks move to a new
+/// thread, so that the master can still report the stall.
+pub(super) fn lock_for_read<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
+    state.try_lock_for(READER_WAIT_MAX).unwrap_or_else(|| {
+        match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+            Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(|| state.lock()),
+            _ => state.lock(),
+        }
+    })
+}
 
 /// Runs jobs one at a time, in order. The thread ends when this is dropped.
 pub(super) struct Worker {
@@ -62,6 +78,7 @@ impl Worker {
 
     pub(super) fn current_step(&self) -> Option<u64> {
         let Progress { is_busy, steps } = self.progress.as_ref();
-        is_busy.load(Ordering::Relaxed).then(|| steps.load(Ordering::Relaxed))
+        let has_jobs = is_busy.load(Ordering::Relaxed) || self.jobs.capacity() < QUEUE_MAX;
+        has_jobs.then(|| steps.load(Ordering::Relaxed))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::adapter::env::Disk;
+use crate::adapter::env::{Disk, Executor};
 
 /// Name of the reserve file.
 const FILE: &str = "headroom";
@@ -83,11 +83,41 @@ impl DiskReserve {
         }
     }
 
-    /// Checks the disk periodically. Never returns.
-    pub(crate) async fn watch(self: Arc<Self>) {
+    /// Checks the disk periodically, outside the consensus thread. Never returns.
+    pub(crate) async fn watch(self: Arc<Self>, executor: Arc<dyn Executor>) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            self.check();
+            let reserve = self.clone();
+            executor.blocking(Box::new(move || reserve.check())).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::adapter::env::{BoxFuture, OsDisk};
+
+    /// Keeps its jobs, as a hung disk would.
+    #[derive(Default)]
+    struct Hung(parking_lot::Mutex<Vec<Box<dyn FnOnce() + Send>>>);
+
+    impl Executor for Hung {
+        fn spawn_writer(&self, _: &str, _: BoxFuture<'static, ()>) -> std::io::Result<()> {
+            Ok(())
+        }
+        fn blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+            self.0.lock().push(job);
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hung_check_takes_one_job_of_the_executor() {
+        let (dir, executor) = (tempfile::tempdir().unwrap(), Arc::<Hung>::default());
+        let reserve = Arc::new(DiskReserve::new(Arc::new(OsDisk), dir.path().into()));
+        let watching = reserve.clone().watch(executor.clone());
+        tokio::time::timeout(CHECK_INTERVAL * 10, watching).await.unwrap_err();
+        assert_eq!((executor.0.lock().len(), reserve.path.exists()), (1, false));
     }
 }

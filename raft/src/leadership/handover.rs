@@ -1,5 +1,6 @@
 //! Leadership transfer: chooses the successor, and steps down if it does not take over.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -11,15 +12,16 @@ use tokio::sync::oneshot;
 use crate::adapter::types::{LogId, Raft, Types, Vote};
 use crate::machine::Machine;
 use crate::membership::peers::Members;
+use crate::network::Handshake;
 
-/// Picks the best other voter: responsive first, then with free disk space, then not unfit, then
-/// with the longest known log. Returns `None` unless this node leads.
+/// Picks the best other voter: responsive first, then with free disk space, then not degraded, then
+/// not unfit, then with the longest known log. Returns `None` unless this node leads.
 pub(crate) fn best_successor<M: Machine>(
     raft: &Raft<M>,
-    own_id: u64,
-    timeout: Duration,
-    is_full: impl Fn(u64) -> bool,
+    handshake: &Handshake,
     members: &Members,
+    timeout: Duration,
+    is_allowed: impl Fn(u64) -> bool,
 ) -> Option<u64> {
     let unfit = members.unfit.lock().clone();
     let metrics = raft.metrics();
@@ -28,8 +30,10 @@ pub(crate) fn best_successor<M: Machine>(
     let last_acks = metrics.heartbeat.as_ref()?;
     let is_responsive =
         |id: &u64| last_acks.get(id).copied().flatten().is_some_and(|at| at.elapsed() < timeout);
-    metrics.membership_config.voter_ids().filter(|id| *id != own_id).max_by_key(|id| {
-        (is_responsive(id), !is_full(*id), !unfit.contains(id), matched.get(id).copied().flatten())
+    let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
+    others.filter(|id| is_allowed(*id)).max_by_key(|id| {
+        let faults = [handshake.is_full(*id), handshake.is_degraded(*id), unfit.contains(id)];
+        (is_responsive(id), Reverse(faults), matched.get(id).copied().flatten())
     })
 }
 

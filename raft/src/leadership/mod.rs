@@ -5,10 +5,12 @@
 //! or is this node and has resigned.
 //!
 //! - `failover/`: fast elections after the leader's process dies or goes silent
+//! - `backoff.rs`: lengthens the time between failed elections
 //! - `jitter.rs`: how late a healthy leader's messages can be
 //! - `handover.rs`: choosing a successor and stepping down
 //! - `quorum_loss.rs`: pausing a leader that has lost its quorum
 
+pub(crate) mod backoff;
 pub(crate) mod failover;
 pub(crate) mod handover;
 mod jitter;

@@ -21,8 +21,8 @@ use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::health::disk_reserve::DiskReserve;
 use crate::health::divergence::{DivergenceChecker, Repair, ReplicaDigests};
-use crate::health::self_test;
-use crate::health::watchdog::{Stall, Watchdog};
+use crate::health::monitor::Monitor;
+use crate::leadership::backoff::Backoff;
 use crate::leadership::failover::{Failover, FailoverCounters, Prober};
 use crate::leadership::quorum_loss::QuorumLoss;
 use crate::leadership::{LeaderContact, Leadership, LeadershipWatcher};
@@ -37,12 +37,11 @@ use crate::membership::peers::Members;
 use crate::membership::registry::MemberRegistry;
 use crate::membership::removal::RemovalWatcher;
 use crate::membership::{JointConfigFinisher, removal};
-use crate::network::{self, Dialer, Handshake, Mailbox, PeerService};
+use crate::network::{self, Dialer, Handshake, Mailbox, PeerService, Trials};
 use crate::node::{Inner, Node};
 use crate::offline::{recover, restore};
 use crate::snapshot::download::SnapshotDownload;
 use crate::snapshot::store::SnapshotStore;
-use crate::status::Timing;
 
 impl<M: Machine> Node<M> {
     /// Starts a node on the operating system's disk and network.
@@ -118,9 +117,6 @@ impl<M: Machine> Node<M> {
         environment: &Environment,
     ) -> Result<Self, StartError> {
         let files = &Files::in_dir(&config.work_dir);
-        let timing = self_test::timing(environment, &config).await?;
-        let (heartbeat, election_timeout) = (timing.heartbeat, timing.election_timeout);
-        let config = NodeConfig { heartbeat, election_timeout, ..config };
         files.check_snapshot_covers_purged(&log, &snapshots)?;
         let download = open_download(environment, &config.work_dir, &snapshots)?;
         let (identity, store) =
@@ -158,8 +154,9 @@ impl<M: Machine> Node<M> {
         };
         let digests = Arc::new(ReplicaDigests::new(state.clone()));
         let is_joining = formation.identity.peers.is_empty();
+        let trials = Arc::new(dialer.trials(raft.clone(), state.clone()));
         let parts = Parts {
-            timing,
+            trials,
             raft,
             log,
             snapshots,
@@ -195,21 +192,18 @@ impl<M: Machine> Node<M> {
         let (barrier, serving_reads) =
             ReadBarrier::new(parts.raft.clone(), parts.members.clone(), timeout * 2);
         let shared = Shared::default();
-        let watcher = LeadershipWatcher {
-            leader_contact: shared.leader_contact.clone(),
-            timeout,
-            publisher,
-            closing: closing.clone(),
-        };
+        let (leader_contact, stop) = (shared.leader_contact.clone(), closing.clone());
+        let watcher = LeadershipWatcher { leader_contact, timeout, publisher, closing: stop };
         let failover = Arc::new(parts.failover(&config, environment, &shared));
         let fatal = environment.fatal.clone();
         let serving = parts.server(&config, &shared, failover.clone(), fatal, closing.clone());
         let (checker, repair) = parts.divergence_tasks(&config, &leadership);
         let removal_watcher = parts.removal_watcher(&config, environment, &leadership);
-        let (registry, watchdog) = (parts.registry(), parts.watchdog(&config, &shared));
+        let (registry, backoff) = (parts.registry(), parts.backoff(&config, &shared));
+        let monitor = parts.monitor(&config, environment, &shared, &leadership);
         let maintenance = parts.maintenance(&config, environment, closing.clone());
         let quorum_loss = parts.quorum_loss(&config);
-        let Parts { timing, raft, log, snapshots, state, handshake, members, .. } = parts;
+        let Parts { trials, raft, log, snapshots, state, handshake, members, .. } = parts;
         let Parts { digests, disk_reserve, download, audit_log, dialer, .. } = parts;
         let membership_lock = shared.membership_lock.clone();
         let finisher = JointConfigFinisher { raft: raft.clone(), membership_lock };
@@ -223,19 +217,22 @@ impl<M: Machine> Node<M> {
             supervisor.spawn_endless("members", registry.run()),
             supervisor.spawn_endless("membership", finisher.run()),
             supervisor.spawn_endless("removal watcher", removal_watcher.run()),
-            supervisor.spawn_endless("watchdog", watchdog.run()),
+            supervisor.spawn_endless("progress", monitor.run()),
             supervisor.spawn_endless("quorum loss", quorum_loss.run()),
             supervisor.spawn_endless("election timer", failover.clone().watch_silence()),
             supervisor.spawn_endless("failover", failover.run()),
-            supervisor.spawn_endless("disk reserve", disk_reserve.clone().watch()),
+            supervisor.spawn_endless(
+                "disk reserve",
+                disk_reserve.clone().watch(environment.executor.clone()),
+            ),
             supervisor.spawn_endless("audit log", audit_log.clone().run()),
             supervisor.spawn_endless("divergence check", checker.run()),
             supervisor.spawn_endless("repair", repair.run()),
         ];
-        let Shared { leader_contact, counts, stall, membership_lock, mailbox } = shared;
+        let Shared { leader_contact, counts, membership_lock, mailbox } = shared;
         Self::from_inner(Inner {
             config,
-            timing,
+            backoff,
             failover: counts,
             raft,
             log,
@@ -249,7 +246,7 @@ impl<M: Machine> Node<M> {
             membership_lock,
             leadership,
             barrier,
-            stall,
+            trials,
             digests,
             disk_reserve,
             audit_log,
@@ -309,13 +306,12 @@ struct Shared {
     leader_contact: Arc<LeaderContact>,
     counts: Arc<FailoverCounters>,
     mailbox: Arc<Mailbox>,
-    stall: Arc<Stall>,
     membership_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The components from which a node's tasks are built.
 struct Parts<M: Machine> {
-    timing: Timing,
+    trials: Arc<Trials<M>>,
     raft: Raft<M>,
     log: LogStore<M>,
     snapshots: Arc<SnapshotStore>,
@@ -386,20 +382,34 @@ impl<M: Machine> Parts<M> {
         }
     }
 
-    fn watchdog(&self, config: &NodeConfig, shared: &Shared) -> Watchdog<M> {
-        Watchdog {
+    fn backoff(&self, config: &NodeConfig, shared: &Shared) -> Backoff<M> {
+        Backoff {
             id: config.id.0,
-            members: self.members.clone(),
-            raft: self.raft.clone(),
             log: self.log.clone(),
             leader_contact: shared.leader_contact.clone(),
-            stall: shared.stall.clone(),
-            digests: self.digests.clone(),
+            progress: self.members.progress.clone(),
+            timeout: config.election_timeout,
+        }
+    }
+
+    fn monitor(
+        &self,
+        config: &NodeConfig,
+        environment: &Environment,
+        shared: &Shared,
+        leadership: &watch::Receiver<Leadership>,
+    ) -> Monitor<M> {
+        Monitor {
+            id: config.id.0,
+            trials: self.trials.clone(),
+            leadership: leadership.clone(),
+            leader_contact: shared.leader_contact.clone(),
+            backoff: self.backoff(config, shared),
             disk_reserve: self.disk_reserve.clone(),
-            handshake: self.handshake.clone(),
+            executor: environment.executor.clone(),
             // A timeout that was lowered for a fast network makes the disk no faster.
             timeout: config.election_timeout_max().max(NodeConfig::ELECTION_TIMEOUT * 2),
-            apply_timeout: config.limits.apply_stall,
+            compute_limit: config.limits.apply_stall,
             heartbeat: config.heartbeat,
         }
     }
@@ -448,7 +458,7 @@ impl<M: Machine> Parts<M> {
             log: self.log.clone(),
             connections: Arc::default(),
             leader_contact: shared.leader_contact.clone(),
-            stall: shared.stall.clone(),
+            backoff: self.backoff(config, shared),
             digests: self.digests.clone(),
             prober: Prober::new(environment.network.clone(), self.handshake.clone()),
             counts: shared.counts.clone(),
@@ -470,7 +480,7 @@ impl<M: Machine> Parts<M> {
             leader_contact: shared.leader_contact.clone(),
             failover,
             members: self.members.clone(),
-            stall: shared.stall.clone(),
+            trials: self.trials.clone(),
             digests: self.digests.clone(),
             snapshots: self.snapshots.clone(),
             download: self.download.clone(),

@@ -7,6 +7,7 @@
 //!
 //! - `store/`: openraft's log storage interface and the cache
 //! - `writer.rs`: group commit
+//! - `times.rs`: measurements of the writes
 //! - `journal/`: the journal's format and recovery
 //! - `flusher.rs`: copies journal records to the database
 //! - `rows.rs`: the database's tables
@@ -23,4 +24,5 @@ pub(crate) mod rows;
 #[cfg(test)]
 pub(crate) mod storage_tests;
 pub(crate) mod store;
+mod times;
 mod writer;

@@ -1,10 +1,8 @@
 //! The log's only writer. It takes all queued changes, writes them to the journal as one group,
 //! syncs once, and only then acknowledges them.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
@@ -17,6 +15,7 @@ use crate::adapter::types::Types;
 use crate::error::FatalError;
 use crate::log::flusher::{AfterFlush, FlushRequest};
 use crate::log::journal::{Journal, Record};
+use crate::log::times::CommitTimes;
 use crate::machine::Machine;
 
 /// Bytes of records to collect before waking the flusher, so that it is not woken for each group.
@@ -44,7 +43,7 @@ pub(crate) enum Change<M: Machine> {
     /// A metadata row. Also reaches the database before it is acknowledged, so that a build that
     /// reads only the database sees the identity's version.
     Meta(&'static str, Bytes),
-    /// Sent once the log is idle. It is skipped if a group is written with it.
+    /// Sent once the log is idle, and to test the disk. Skipped if a group is written with it.
     SyncWatermark,
     Close,
 }
@@ -111,6 +110,7 @@ impl<M: Machine> Writer<M> {
     /// again after a failure, because the disk's contents are then unknown.
     pub(crate) async fn run(mut self) {
         while let Some(first) = self.requests.recv().await {
+            self.times.lock().steps += 1;
             let mut requests = self.drain(first);
             let closing = requests
                 .pop_if(|request| matches!(request.change, Change::Close))
@@ -162,29 +162,26 @@ impl<M: Machine> Writer<M> {
         if required == RequiredSync::Deferred {
             return Ok(());
         }
-        self.times.lock().writing_since = Some(Instant::now());
-        if required == RequiredSync::Watermark {
-            // No data depends on the watermark, so its failure is not fatal.
-            if let Err(error) = self.journal.sync_watermark() {
-                tracing::warn!(%error, "cannot sync the journal's watermark");
-            }
-            self.times.lock().writing_since = None;
-            return Ok(());
-        }
-        let latency = self.disk.latency();
+        let (started, latency) = (Instant::now(), self.disk.latency());
         if !latency.is_zero() {
             tokio::time::sleep(latency).await;
         }
-        let started = Instant::now();
+        if required == RequiredSync::Watermark {
+            // No data depends on the watermark, so its failure is not fatal.
+            let result = self.journal.sync_watermark();
+            if let Err(error) = &result {
+                tracing::warn!(%error, "cannot sync the journal's watermark");
+            }
+            complete_all(waiting, &result);
+            return Ok(());
+        }
         let result = self.write(required).await;
         self.times.lock().record(started.elapsed());
         if let Err(error) = &result {
             // Report first: the production hook exits before any caller sees the error.
             self.fatal.fatal(&FatalError::Log(clone_error(error)));
         }
-        for waiting in waiting {
-            waiting.complete(result.as_ref().copied().map_err(clone_error));
-        }
+        complete_all(waiting, &result);
         result?;
         self.seal_if_idle()
     }
@@ -329,47 +326,16 @@ impl<M: Machine> Waiter<M> {
     }
 }
 
+fn complete_all<M: Machine>(waiters: Vec<Waiter<M>>, result: &io::Result<()>) {
+    for waiter in waiters {
+        waiter.complete(result.as_ref().copied().map_err(clone_error));
+    }
+}
+
 fn stopped() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the log's flusher has stopped")
 }
 
 fn clone_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
-}
-
-/// Durations of the recent group commits.
-#[derive(Debug, Default)]
-pub(crate) struct CommitTimes {
-    pub(crate) recent: VecDeque<Duration>,
-    /// Number of commits since the log was opened.
-    pub(crate) count: u64,
-    /// Start of the write in progress, if any.
-    pub(crate) writing_since: Option<Instant>,
-}
-
-impl CommitTimes {
-    const SAMPLES_MAX: usize = 512;
-
-    fn record(&mut self, time: Duration) {
-        self.writing_since = None;
-        self.count += 1;
-        if self.recent.len() == Self::SAMPLES_MAX {
-            self.recent.pop_front();
-        }
-        self.recent.push_back(time);
-    }
-
-    pub(crate) fn p99(&self) -> Option<Duration> {
-        self.quantile(99)
-    }
-
-    pub(crate) fn p50(&self) -> Option<Duration> {
-        self.quantile(50)
-    }
-
-    fn quantile(&self, percent: usize) -> Option<Duration> {
-        let mut times: Vec<Duration> = self.recent.iter().copied().collect();
-        times.sort_unstable();
-        times.get((times.len().checked_sub(1)?) * percent / 100).copied()
-    }
 }

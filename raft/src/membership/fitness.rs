@@ -1,15 +1,18 @@
-//! Lets the application find out which members could lead, and prefer them as successors.
+//! Lets the application report its own progress, find out which members could lead, and prefer them
+//! as successors.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
 use resources::types::id::MasterId;
+use tokio::time::Instant;
 
 use super::MembershipView;
 use crate::machine::Machine;
-use crate::network;
 use crate::node::Node;
+use crate::progress::{Progress, Pulse, Stage};
 
 const REPORT_BYTES_MAX: usize = 16 << 10;
 
@@ -26,6 +29,39 @@ pub struct PeerProbe {
 }
 
 impl<M: Machine> Node<M> {
+    /// Returns the stalls of this node.
+    #[must_use]
+    pub fn progress(&self) -> &Progress {
+        &self.inner.members.progress
+    }
+
+    /// Has the application's [`Stage::Port`] or [`Stage::Loop`] monitored.
+    #[must_use]
+    pub fn pulse(&self, stage: Stage) -> Pulse {
+        Pulse::new(self.inner.members.progress.clone(), stage)
+    }
+
+    /// Returns whether this leader commits and applies a blank entry. It has no deadline. Callers
+    /// share a result for a second, so they cannot make the log grow faster.
+    pub async fn test_commit(&self) -> bool {
+        let arrived = Instant::now();
+        let mut tested_at = self.progress().tested_at.lock().await;
+        if tested_at.is_some_and(|at| at + Duration::from_secs(1) > arrived) {
+            return true;
+        }
+        let (began, raft) = (Instant::now(), &self.inner.raft);
+        let last = raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
+        let applied = self.inner.state.summary().index;
+        // An entry that is already on its way serves as well.
+        if applied.0 < last {
+            self.applied_after(applied).await;
+        } else if raft.write_blank().await.is_err() {
+            return false;
+        }
+        *tested_at = Some(began);
+        true
+    }
+
     /// Sets the report that peers get when they probe this node. One of over 16 KiB is replaced by
     /// an empty one.
     pub fn publish_report(&self, mut report: Bytes) {
@@ -37,16 +73,15 @@ impl<M: Machine> Node<M> {
         *self.inner.members.report.lock() = report;
     }
 
-    /// Greets another member over a new connection. This does not affect failure detection.
+    /// Greets another member over a new connection, with full-size packets.
     ///
     /// # Errors
     /// Why the connection or the handshake failed.
     pub async fn probe_peer(&self, id: MasterId) -> Result<PeerProbe, String> {
         let (inner, view) = (&self.inner, MembershipView::current(self));
         let peer = view.peer(id.0).filter(|_| id != inner.config.id);
-        let peer = peer.ok_or_else(|| format!("master {id} is not a peer of this master"))?;
-        let call = network::identify(inner.network.as_ref(), &inner.handshake, id.0, &peer.addr);
-        let hello = call.await.map_err(|error| error.to_string())?;
+        peer.ok_or_else(|| format!("master {id} is not a peer of this master"))?;
+        let hello = inner.trials.greet(id.0).await?;
         if !hello.refusal.is_empty() {
             return Err(hello.refusal);
         }

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use crate::adapter::types::{Membership, StoredMembership};
 use crate::network::{AckTracker, Confirmations, RoundTrips, TieBreak};
+use crate::progress::Progress;
 
 /// Store ids by node id.
 pub(crate) type StoreIds = BTreeMap<u64, u64>;
@@ -31,6 +32,7 @@ pub(crate) struct Members {
     pub(crate) confirmations: Confirmations,
     pub(crate) round_trips: RoundTrips,
     pub(crate) tie_break: TieBreak,
+    pub(crate) progress: Arc<Progress>,
     /// The application's report on this node, for the response to a greeting.
     pub(crate) report: Mutex<Bytes>,
     /// The members to pass over when a successor is chosen.

@@ -34,12 +34,13 @@ use super::acknowledged::Ack;
 use super::heartbeats::{HeartbeatResult, Heartbeats};
 use super::{
     CALL_TIMEOUT, CONNECT_TIMEOUT, CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL,
-    KEEPALIVE_TIMEOUT, STREAM_WINDOW, commits, transfer,
+    KEEPALIVE_TIMEOUT, STREAM_WINDOW, Trials, VOTE_TIMEOUT, commits, transfer,
 };
 use crate::adapter::codec;
 use crate::adapter::codec::DecodeError;
 use crate::adapter::env::Network;
-use crate::adapter::types::{CommittedLeaderId, Membership, Peer, Types, Vote};
+use crate::adapter::types::{CommittedLeaderId, Membership, Peer, Raft, Types, Vote};
+use crate::apply::state_machine::StateMachine;
 use crate::leadership::quorum_loss::Silence;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
@@ -108,6 +109,14 @@ impl<M: Machine> Dialer<M> {
     /// Returns the switch that withholds messages which would renew a follower's lease.
     pub(crate) fn silence(&self) -> Arc<Silence> {
         self.shared.silence.clone()
+    }
+
+    /// Returns the trials of the node that this belongs to.
+    pub(crate) fn trials(&self, raft: Raft<M>, state: StateMachine<M>) -> Trials<M> {
+        let (shared, dialer) = (&self.shared, self.clone());
+        let (log, network) = (shared.log.clone(), shared.network.clone());
+        let (members, handshake) = (shared.members.clone(), shared.handshake.clone());
+        Trials { raft, log, state, members, handshake, network, dialer }
     }
 
     /// Returns a connection to a member, for calls that do not come from openraft.
@@ -365,7 +374,7 @@ impl<M: Machine> NetVote<Types<M>> for Connection<M> {
         request: VoteRequest<Types<M>>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types<M>>, RpcError<M>> {
-        self.request_vote(&request, option.soft_ttl(), false).await
+        self.request_vote(&request, option.soft_ttl().max(VOTE_TIMEOUT), false).await
     }
 
     /// Overrides openraft's default, which grants a pre-vote without asking the peer.

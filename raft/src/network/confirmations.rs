@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
+use crate::adapter::types::is_quorum;
+
 /// A logical timestamp that orders heartbeats and reads. A real clock could give two the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogicalTime(u64);
@@ -43,17 +45,12 @@ impl Confirmations {
         term: u64,
         since: LogicalTime,
     ) {
-        let is_quorum = |newest: &BTreeMap<u64, (u64, LogicalTime)>| {
-            let has_confirmed = |id: &&u64| {
-                **id == own_id
-                    || newest
-                        .get(*id)
-                        .is_some_and(|(ack_term, at)| *ack_term == term && *at > since)
-            };
-            voters.iter().all(|set| set.iter().filter(has_confirmed).count() > set.len() / 2)
+        let is_confirmed = |newest: &BTreeMap<u64, (u64, LogicalTime)>| {
+            let is_later = |(ack_term, at): &(u64, LogicalTime)| *ack_term == term && *at > since;
+            is_quorum(voters, |id| id == own_id || newest.get(&id).is_some_and(is_later))
         };
         let mut newest = self.newest.subscribe();
-        drop(newest.wait_for(is_quorum).await.expect("the sender is borrowed here"));
+        drop(newest.wait_for(is_confirmed).await.expect("the sender is borrowed here"));
     }
 }
 

@@ -52,7 +52,7 @@ impl<M: Machine> Dialer<M> {
     ) -> io::Result<ReceivedSnapshot> {
         let connection = self.member(target, Lane::Bulk)?;
         let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;
-        let current = download.current()?;
+        let current = download.run(SnapshotDownload::current).await?;
         let progress = current.as_ref().map(|(_, progress)| wire::SnapshotReached {
             chunks: progress.chunks,
             checksum: progress.checksum.to_vec().into(),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
@@ -15,6 +16,7 @@ use tonic::{Code, Status};
 use crate::adapter::codec;
 use crate::health::disk_reserve::DiskReserve;
 use crate::membership::peers::Members;
+use crate::progress::Stage;
 
 /// Protocol version that this build sends, and the highest that it accepts.
 const PROTOCOL: u32 = 1;
@@ -148,13 +150,19 @@ impl Handshake {
 
     /// Builds the hello for node `to`, which is 0 in a response.
     pub(crate) fn hello(&self, to: u64) -> wire::Hello {
-        let cluster = self.cluster.read().clone();
+        let (cluster, progress) = (self.cluster.read().clone(), &self.members.progress);
+        let stalled = progress.own_term().map(|(term, stage)| (term, stage.name().to_owned()));
+        let (stalled_term, stalled_stage) = stalled.unwrap_or_default();
         wire::Hello {
             protocol: PROTOCOL,
             node: self.node,
             boot: self.boot,
             level: self.level,
             is_full: self.disk_reserve.is_full(),
+            is_degraded: progress.is_degraded.load(Relaxed),
+            stalled_term,
+            stalled_stage,
+            unreachable_term: progress.unreachable_term.load(Relaxed),
             to,
             cluster_id: cluster.id,
             lineage: cluster.lineage,
@@ -216,6 +224,16 @@ impl Handshake {
         self.peer_hellos.lock().get(&node).is_some_and(|hello| hello.is_full)
     }
 
+    /// Returns whether `node` last reported that it is stalled or has just given way.
+    pub(crate) fn is_degraded(&self, node: u64) -> bool {
+        self.peer_hellos.lock().get(&node).is_some_and(|hello| hello.is_degraded)
+    }
+
+    /// Returns the term whose leader's public port `node` has lost, or 0.
+    pub(crate) fn unreachable_term_of(&self, node: u64) -> u64 {
+        self.peer_hellos.lock().get(&node).map_or(0, |hello| hello.unreachable_term)
+    }
+
     /// Adds this process's hello to the metadata of a call or response.
     pub(crate) fn attach_hello(&self, metadata: &mut MetadataMap, to: u64) {
         metadata.insert_bin(key(), MetadataValue::from_bytes(&self.hello(to).encode_to_vec()));
@@ -265,6 +283,9 @@ impl Handshake {
                 Ok(hello)
             }
             Ok(()) => {
+                if let Some(stage) = Stage::ALL.iter().find(|it| it.name() == hello.stalled_stage) {
+                    self.members.progress.record_term(hello.stalled_term, *stage);
+                }
                 self.peer_hellos.lock().insert(hello.node, hello.clone());
                 Ok(hello)
             }

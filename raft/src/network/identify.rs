@@ -2,11 +2,12 @@
 
 use std::io;
 
+use bytes::Bytes;
 use hyper_util::rt::TokioIo;
 use proto::holdfast::raft as wire;
 use proto::holdfast::raft::raft_service_client::RaftServiceClient;
 use thiserror::Error;
-use tonic::transport::{Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request, Status};
 
 use super::{CALL_TIMEOUT, Handshake};
@@ -30,13 +31,25 @@ pub(crate) async fn identify(
     node: u64,
     address: &str,
 ) -> Result<wire::Hello, IdentifyError> {
+    identify_padded(network, handshake, node, address, Bytes::new()).await
+}
+
+pub(super) async fn identify_padded(
+    network: &dyn Network,
+    handshake: &Handshake,
+    node: u64,
+    address: &str,
+    padding: Bytes,
+) -> Result<wire::Hello, IdentifyError> {
     network.resolve(address).await;
     let call = async {
         let socket = network.connect(address.to_owned()).await;
         let socket = socket.map_err(|error| IdentifyError::Unreachable(error.to_string()))?;
-        greet(handshake, socket, node, address).await.map_err(|status| match status.code() {
-            Code::FailedPrecondition => IdentifyError::Mismatch(status.message().to_owned()),
-            _ => IdentifyError::Unreachable(status.message().to_owned()),
+        greet(handshake, socket, node, address, padding).await.map_err(|status| {
+            match status.code() {
+                Code::FailedPrecondition => IdentifyError::Mismatch(status.message().to_owned()),
+                _ => IdentifyError::Unreachable(status.message().to_owned()),
+            }
         })
     };
     let timed_out = |_| IdentifyError::Unreachable(format!("no response within {CALL_TIMEOUT:?}"));
@@ -49,7 +62,19 @@ pub(crate) async fn greet(
     socket: Box<dyn Socket>,
     node: u64,
     address: &str,
+    padding: Bytes,
 ) -> Result<wire::Hello, Status> {
+    let mut request = Request::new(wire::Hello { padding, ..handshake.hello(node) });
+    handshake.attach_hello(request.metadata_mut(), node);
+    let response = client_on(socket, address).await?.greet(request).await?;
+    handshake.check(response.metadata())?;
+    Ok(response.into_inner())
+}
+
+pub(super) async fn client_on(
+    socket: Box<dyn Socket>,
+    address: &str,
+) -> Result<RaftServiceClient<Channel>, Status> {
     let unavailable = |error: tonic::transport::Error| Status::unavailable(error.to_string());
     let mut socket = Some(socket);
     let connector = tower::service_fn(move |_: Uri| {
@@ -62,9 +87,5 @@ pub(crate) async fn greet(
         .connect_with_connector(connector)
         .await
         .map_err(unavailable)?;
-    let mut request = Request::new(handshake.hello(node));
-    handshake.attach_hello(request.metadata_mut(), node);
-    let response = RaftServiceClient::new(channel).greet(request).await?;
-    handshake.check(response.metadata())?;
-    Ok(response.into_inner())
+    Ok(RaftServiceClient::new(channel))
 }

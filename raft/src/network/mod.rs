@@ -10,6 +10,7 @@
 //! - `acknowledged.rs`: detects followers that lost acknowledged entries
 //! - `round_trips.rs`: round-trip times
 //! - `tie_break.rs`: lets only one of two simultaneous candidates pass the pre-vote
+//! - `trials.rs`: tests whether a voter could carry a write, and finds lost large packets
 //! - `commits.rs`: merges commit notifications into later appends
 //! - `transfer.rs`: resumable snapshot transfer
 //! - `digests.rs`: calls for divergence detection and repair
@@ -29,6 +30,7 @@ mod server;
 mod socket;
 mod tie_break;
 mod transfer;
+mod trials;
 
 use std::time::Duration;
 
@@ -41,12 +43,15 @@ pub(crate) use identify::{IdentifyError, greet, identify};
 pub(crate) use round_trips::RoundTrips;
 pub(crate) use server::{PeerService, serve};
 pub(crate) use tie_break::TieBreak;
+pub(crate) use trials::Trials;
 
 /// Connect timeout, which must cover two round trips with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a response or for opening a stream, including the connect. openraft's own deadlines
 /// derive from its timers and may be shorter than a round trip.
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Timeout for a vote, which waits for the voter's disk. The keepalive detects a lost peer sooner.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Idle time before an HTTP/2 ping. A peer that vanished without a reset is detected after this
 /// plus `KEEPALIVE_TIMEOUT`, instead of after TCP's timeout of many minutes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);

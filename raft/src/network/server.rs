@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::socket::{Origin, incoming};
 use super::{
     CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Mailbox, STREAM_WINDOW,
-    transfer,
+    Trials, transfer,
 };
 use crate::adapter::codec;
 use crate::adapter::codec::{DecodeError, check_version};
@@ -30,7 +30,6 @@ use crate::adapter::types::{LogId, Raft, Types};
 use crate::error::FatalError;
 use crate::health::divergence;
 use crate::health::divergence::{ReplicaDigests, digests_from_wire, digests_to_wire};
-use crate::health::watchdog::Stall;
 use crate::leadership::LeaderContact;
 use crate::leadership::failover::{Failover, Incarnation, PeerConnection};
 use crate::machine::Machine;
@@ -41,9 +40,6 @@ use crate::snapshot::store::{SnapshotHandle, SnapshotHeader, SnapshotSource, Sna
 
 type AppendEntries<M> = AppendEntriesRequest<Types<M>>;
 
-/// A follower whose write takes longer fails heartbeats, so that it counts as down.
-const SLOW_WRITE_MAX: Duration = Duration::from_secs(5);
-
 /// The peer service of one node.
 pub(crate) struct PeerService<M: Machine> {
     pub(crate) raft: Raft<M>,
@@ -51,7 +47,7 @@ pub(crate) struct PeerService<M: Machine> {
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) failover: Arc<Failover<M>>,
     pub(crate) members: Arc<Members>,
-    pub(crate) stall: Arc<Stall>,
+    pub(crate) trials: Arc<Trials<M>>,
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -140,13 +136,13 @@ impl<M: Machine> PeerService<M> {
 
     /// Validates the caller and attributes the connection to its process.
     fn check_caller<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
-        let Origin { connection, is_known } = origin(request);
+        let Origin { connection, is_known, .. } = origin(request);
         if !is_known {
             return Err(self.handshake.reject_unknown(request.metadata()));
         }
         let hello = self.handshake.check(request.metadata())?;
         self.check_may_participate(&hello)?;
-        connection.claim(Incarnation { node: hello.node, boot: hello.boot });
+        origin(request).claim(Incarnation { node: hello.node, boot: hello.boot });
         Ok(Caller { boot: hello.boot, connection: connection.clone() })
     }
 
@@ -165,11 +161,11 @@ impl<M: Machine> PeerService<M> {
         Ok(())
     }
 
-    /// Fails if the node is stalled or the state is quarantined. A vote that cannot be written
+    /// Fails if the node is stuck or the state is quarantined. A vote that cannot be written
     /// would block the core and the candidate.
     fn check_healthy(&self) -> Result<(), Status> {
-        if let Some(reason) = self.stall.reason(Duration::ZERO) {
-            return Err(Status::unavailable(reason));
+        if let Some(stage) = self.members.progress.down() {
+            return Err(Status::unavailable(stage.symptom()));
         }
         match self.digests.divergence() {
             Some(_) => Err(Status::unavailable("the state of this master is being rebuilt")),
@@ -275,6 +271,24 @@ impl<M: Machine> RaftService for PeerService<M> {
         }))
     }
 
+    /// Like a greeting, this does not attribute the connection to the caller.
+    async fn trial(
+        &self,
+        request: Request<wire::TrialRequest>,
+    ) -> Result<Response<wire::Empty>, Status> {
+        if !origin(&request).is_known {
+            return Err(self.handshake.reject_unknown(request.metadata()));
+        }
+        self.check_may_participate(&self.handshake.check(request.metadata())?)?;
+        if request.get_ref().budget_millis > 0 {
+            self.check_healthy()?;
+            if !self.trials.passes(request.get_ref()).await {
+                return Err(Status::unavailable("this master has failed the trial"));
+            }
+        }
+        Ok(self.respond(wire::Empty {}))
+    }
+
     async fn relay(
         &self,
         request: Request<wire::Relayed>,
@@ -293,10 +307,10 @@ impl<M: Machine> RaftService for PeerService<M> {
     ) -> Result<Response<Self::StreamAppendStream>, Status> {
         let caller = self.check_caller(&request)?;
         let results = self.raft.stream_append(self.requests(request.into_inner(), caller));
-        let stall = self.stall.clone();
-        let responses = results.map(move |result| match (result, stall.reason(SLOW_WRITE_MAX)) {
+        let progress = self.members.progress.clone();
+        let responses = results.map(move |result| match (result, progress.down()) {
             (Ok(result), None) => Ok(codec::append_response_to_wire::<M>(&result)),
-            (Ok(_), Some(reason)) => Err(Status::unavailable(reason)),
+            (Ok(_), Some(stage)) => Err(Status::unavailable(stage.symptom())),
             (Err(fatal), _) => Err(stopped(fatal)),
         });
         Ok(self.respond(Box::pin(responses)))
@@ -361,7 +375,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.check_caller(&request)?;
         let head = SnapshotHeader::from_wire(request.into_inner()).map_err(invalid)?;
         let DownloadProgress { chunks, checksum } =
-            self.download.progress(&head).map_err(stopped)?;
+            self.download.run(move |it| it.progress(&head)).await.map_err(stopped)?;
         Ok(self.respond(wire::SnapshotReached { chunks, checksum: checksum.to_vec().into() }))
     }
 
@@ -377,7 +391,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         }
         let snapshot = Snapshot { meta: handle.head.meta(), snapshot: handle };
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-        received.discard();
+        received.discard().await;
         let vote = Some(codec::vote_to_wire(&response.vote));
         Ok(self.respond(wire::SnapshotResponse { vote }))
     }

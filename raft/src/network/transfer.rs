@@ -67,9 +67,9 @@ pub(crate) struct ReceivedSnapshot {
 
 impl ReceivedSnapshot {
     /// Deletes the download, after it was installed or is no longer needed.
-    pub(crate) fn discard(self) {
+    pub(crate) async fn discard(self) {
         drop(self.handle);
-        if let Err(error) = self.download.discard() {
+        if let Err(error) = self.download.run(SnapshotDownload::discard).await {
             tracing::warn!(%error, "cannot remove the downloaded snapshot");
         }
     }
@@ -88,7 +88,7 @@ pub(super) async fn receive(
     let head = opening.head.ok_or_else(|| invalid("the opening message has no snapshot header"))?;
     let head = SnapshotHeader::from_wire(head).map_err(invalid)?;
     let mut lock = download.lock().await;
-    download.begin(&head, opening.from).map_err(invalid)?;
+    download.run(move |it| it.begin(&head, opening.from)).await.map_err(invalid)?;
     while let Some(part) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = part.part else {
             return Err(invalid("expected a chunk"));
@@ -98,7 +98,7 @@ pub(super) async fn receive(
         let added = download.executor.run(move || target.add(&chunk).map(|()| lock));
         lock = added.await?.map_err(invalid)?;
     }
-    let head = download.finish().map_err(invalid)?;
+    let head = download.run(SnapshotDownload::finish).await.map_err(invalid)?;
     let handle = SnapshotHandle { head, source: SnapshotSource::Received(download.clone()) };
     let (vote, download) = (codec::vote_from_wire(&vote), download.clone());
     Ok(ReceivedSnapshot { vote, handle, download, _lock: lock })

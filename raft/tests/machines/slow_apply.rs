@@ -161,10 +161,13 @@ async fn an_entry_delays_no_heartbeat_and_no_vote() {
 #[tokio::test]
 async fn a_long_entry_that_makes_progress_is_no_stall() {
     let cluster = Cluster::start(SHORT_STALL).await;
+    cluster.keeps_its_leader(3).await;
     let gates: Vec<_> = cluster.nodes.iter().map(close_gate).collect();
     let writing = write(&cluster.nodes[0], 1, HEARTBEATS);
     for _ in 0..HEARTBEATS {
         cluster.keeps_its_leader(1).await;
+        let leader = &cluster.nodes[0];
+        assert!(leader.status().has_caught_up && leader.progress().stalls().is_empty());
         gates.iter().for_each(|gate| gate.send(()).unwrap());
     }
     with_timeout("the write", writing).await.unwrap();

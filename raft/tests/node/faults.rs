@@ -58,26 +58,6 @@ async fn write(node: &Node<Register>, keys: std::ops::Range<u64>) -> Vec<u64> {
     acknowledged
 }
 
-/// With timeouts below the fsync latency, no leader could be elected.
-#[tokio::test(start_paused = true)]
-async fn slow_disk_raises_the_timeouts() {
-    let (disk, fatal) = (SimDisk::default(), Recorder::default());
-    let node = start(&disk, &fatal).await.unwrap();
-    let configured = node.status().timing;
-    assert_eq!(configured.heartbeat, NodeConfig::HEARTBEAT);
-    assert_eq!(configured.election_timeout, NodeConfig::ELECTION_TIMEOUT);
-    node.shutdown().await;
-    let slow = Duration::from_millis(150);
-    disk.set_sync_latency(slow);
-    let node = start(&disk, &fatal).await.unwrap();
-    let raised = node.status().timing;
-    assert_eq!(raised.sync_p99, slow);
-    assert_eq!((raised.heartbeat, raised.election_timeout), (slow * 4 / 3, slow * 4));
-    assert!(wait_until_leader(&node).await);
-    node.shutdown().await;
-    assert_eq!(fatal.errors(), [""; 0]);
-}
-
 /// Injects a fault at the n-th write, resize or sync, for every n. Checks that the fatal hook runs
 /// and that acknowledged writes survive a subsequent power failure.
 async fn inject_at_every_step(inject: fn(&SimDisk, u64), has_fired: fn(&SimDisk) -> bool) {

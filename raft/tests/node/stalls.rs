@@ -1,6 +1,6 @@
-//! Tests disks that are full, or that block without failing until the test releases them.
+//! Tests the rule of progress, with disks that are full or blocked and with stalled applications.
 
-use raft::{Leadership, Limits, Node};
+use raft::{Leadership, Limits, Node, Stage};
 use raft_test_support::register::{Register, put};
 use resources::types::id::Term;
 
@@ -97,10 +97,9 @@ async fn single_node_waits_for_its_disk() {
     wait_until_unstalled(node).await;
 }
 
-/// Both followers are down when the leader's disk stalls, so the transfer fails. The leader must
-/// step down, or it could neither lead nor be re-elected.
+/// Both followers are down when the leader's disk stalls, so nobody could do better.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_without_a_successor_steps_down_and_campaigns() {
+async fn leader_without_a_successor_stays() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader_after(0).await;
     let node = cluster.nodes[&old].clone();
@@ -111,12 +110,11 @@ async fn leader_without_a_successor_steps_down_and_campaigns() {
     }
     // Its log is now the longest, so only this node can be elected.
     stall(&cluster, old, &node).await;
-    eventually("the leader to step down", || leader_term(&node).is_none().then_some(())).await;
+    eventually("a stuck disk", || node.progress().stuck(&[Stage::Log])).await;
+    assert_eq!(leader_term(&node), Some(term));
     cluster.gates[&old].open();
     cluster.start_node(others[0]).await;
-    let (next, next_term) = cluster.leader_after(term.0).await;
-    assert!(next_term > term);
-    cluster.nodes[&next].propose(put(2, 2)).await.unwrap();
+    cluster.write(2).await;
     cluster.converge().await;
 }
 
@@ -151,4 +149,43 @@ async fn full_disk_leads_only_if_nobody_else_can() {
     // The first node with free space may take over from one that is still full.
     cluster.write(3).await;
     cluster.converge().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_leader_gives_way_only_to_a_voter_that_runs() {
+    let cluster = Cluster::start(3, Limits::default()).await;
+    let (old, term) = cluster.leader_after(0).await;
+    let (node, next) = (&cluster.nodes[&old], cluster.follower().await);
+    let mut pulses: Vec<_> =
+        cluster.nodes.iter().map(|(id, it)| (*id, it.pulse(Stage::Loop))).collect();
+    eventually("a stuck loop", || node.progress().stuck(&[Stage::Loop])).await;
+    assert_eq!(leader_term(node), Some(term));
+    pulses.retain(|(id, _)| *id != next);
+    assert_eq!(cluster.leader_after(term.0).await.0, next);
+    let cause = cluster.nodes[&next].progress().last_stall_in(term.0..term.0 + 1);
+    assert_eq!(cause, Some(Stage::Loop));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_gives_way_once_its_followers_have_lost_its_public_port() {
+    let cluster = Cluster::start(3, Limits::default()).await;
+    let (old, term) = cluster.leader_after(0).await;
+    cluster.nodes.values().for_each(|it| it.progress().report_unreachable(Some(term.0)));
+    assert_ne!(cluster.leader_after(term.0).await.0, old);
+    assert_eq!(cluster.nodes[&old].progress().last_resignation().unwrap().0, Stage::PublicPath);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_test_commit_finds_the_hung_disk_of_an_idle_node() {
+    let cluster = Cluster::start(1, Limits::default()).await;
+    let (node, _) = cluster.leader().await;
+    node.propose(put(1, 1)).await.unwrap();
+    let (before, tester) = (node.status().digest, node.clone());
+    cluster.gates[&1].close();
+    let test = tokio::spawn(async move { tester.test_commit().await });
+    eventually("a stall", || node.status().disk_stalled).await;
+    assert!(!test.is_finished());
+    cluster.gates[&1].open();
+    assert!(test.await.unwrap());
+    assert_eq!((node.status().digest.0.0, node.status().digest.1), (before.0.0 + 1, before.1));
 }

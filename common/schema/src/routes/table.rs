@@ -28,7 +28,7 @@ routes! {
     "cluster" {
         /// Check readiness
         CheckReady: GET "/ready", Open, AnyMaster, check_ready() -> Raw
-            .status(200, "This master knows a leader and has applied all committed entries.");
+            .status(200, "This master knows a leader, has caught up and is not stuck.");
         /// Read metrics
         GetMetrics: GET "/metrics", ReadOnly, AnyMaster, get_metrics() -> Raw
             .file("text/plain", "Prometheus' text format.");
@@ -82,7 +82,8 @@ routes! {
         ListElections: GET "/api/v1/elections", ReadOnly, AnyMaster,
             list_elections() -> Vec<Election>;
         /// Read which masters could lead, as this master sees it
-        GetFitness: GET "/api/v1/fitness", ReadOnly, AnyMaster, get_fitness() -> Fitness;
+        GetFitness: GET "/api/v1/fitness", ReadOnly, AnyMaster, get_fitness() -> Fitness
+            .query::<bool>("commit", "Makes a leader commit an empty entry, as a test.");
         /// Read the settings of this master that all masters should share
         GetSettings: GET "/api/v1/settings", ReadWrite, AnyMaster, get_settings() -> MasterSettings;
         /// List the masters

@@ -13,6 +13,27 @@ pub struct Fitness {
     pub failures_tolerated: Option<u32>,
     /// The paths to and from connected agents that are broken for every master.
     pub agent_faults: Vec<FitnessFault>,
+    /// Whether the test entry of `commit=true` was committed and applied. Only a leader tests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commits: Option<bool>,
+    /// The current stall of the responding master.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall: Option<MasterStall>,
+    /// The last stall for which it gave way as leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resignation: Option<MasterStall>,
+}
+
+/// A part of the path of a write that makes no progress.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct MasterStall {
+    /// The part, such as `disk`, `event_loop` or `large_packets`.
+    pub cause: String,
+    /// The observation.
+    pub message: String,
+    /// The duration of a current stall, or the time since a resignation.
+    pub seconds: f64,
 }
 
 impl Fitness {

@@ -44,9 +44,9 @@ pub struct Server {
     /// The error of its last scheduled backup of the state, if that failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_error: Option<String>,
-    /// The 99th percentile latency of recent log writes, each with one fsync.
+    /// The 99th percentile latency of the log writes of the last two minutes, if there were three.
     pub fsync_p99_seconds: Option<f64>,
-    /// The current minimum election timeout. A slow disk may have raised it.
+    /// The current minimum election timeout. Failed elections raise it until the next commit.
     #[serde(default)]
     #[schema(required = true)]
     pub election_timeout_seconds: f64,
@@ -121,6 +121,9 @@ versioned! {
     } + {
         /// Null if the masters have not recorded the cause, as during an upgrade.
         pub cause: Option<ElectionCause>,
+        /// The cause of the stall for which the previous leader gave way, such as `large_packets`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub stall: Option<String>,
     }
 }
 

@@ -28,6 +28,7 @@ pub use self::handle::Handle;
 pub use self::handle::events::{EventPage, EventRecord};
 pub use self::runtime::agent_outbox::Fenced;
 pub use self::runtime::clock::WallClock;
+pub use self::runtime::event_loop::Task;
 pub use self::types::event::{SessionView, SessionViews};
 pub use self::types::request::{
     Caller, Mutation, ProposeFailure, Request, RequestError, WaitError,

@@ -150,11 +150,6 @@ pub trait Disk: Send + Sync + 'static {
     fn latency(&self) -> Duration {
         Duration::ZERO
     }
-    /// Returns the duration of a small synced write, if known. Real disks are measured at each
-    /// start.
-    fn known_sync_latency(&self) -> Option<Duration> {
-        None
-    }
 }
 
 /// Failure to open a file.
@@ -207,6 +202,10 @@ pub trait Executor: Send + Sync + 'static {
     fn spawn_writer(&self, name: &str, writer: BoxFuture<'static, ()>) -> io::Result<()>;
     /// Runs a job that may take long, and waits for it.
     fn blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
+    /// Returns the CPU time that the process has used. Simulated work takes none.
+    fn cpu_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 impl dyn Executor {

@@ -149,6 +149,10 @@ impl File for LockedFile {
 pub struct OsThreads;
 
 impl Executor for OsThreads {
+    fn cpu_time(&self) -> std::time::Duration {
+        let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        time.try_into().unwrap_or_default()
+    }
     fn spawn_writer(&self, name: &str, writer: BoxFuture<'static, ()>) -> io::Result<()> {
         std::thread::Builder::new()
             .name(name.to_owned())

@@ -27,7 +27,7 @@ use crate::adapter::types::{
     CommittedLeaderId, Entry, LogId, Membership, SnapshotMeta, StoredMembership, Types,
 };
 use crate::apply::audit_log::AuditLog;
-use crate::apply::worker::Worker;
+use crate::apply::worker::{Worker, lock_for_read};
 use crate::apply::{audit_log, levels};
 use crate::error::{FatalError, StartError};
 use crate::health::quarantine::Quarantine;
@@ -281,18 +281,18 @@ impl<M: Machine> StateMachine<M> {
 
     /// Runs `f` on the state, under the apply lock.
     pub(crate) fn read<T>(&self, f: impl FnOnce(&M) -> T) -> T {
-        f(&self.shared.state.lock().machine)
+        f(&lock_for_read(&self.shared.state).machine)
     }
 
     /// Like `read`, but also passes the applied index.
     pub(crate) fn read_at<T>(&self, f: impl FnOnce(LogIndex, &M) -> T) -> T {
-        let state = self.shared.state.lock();
+        let state = lock_for_read(&self.shared.state);
         f(index_of(state.position.last), &state.machine)
     }
 
     /// Returns the applied index and a snapshot of the state at it.
     pub(crate) fn snapshot(&self) -> (LogIndex, M::Snapshot) {
-        let state = self.shared.state.lock();
+        let state = lock_for_read(&self.shared.state);
         (index_of(state.position.last), state.machine.snapshot())
     }
 
@@ -318,6 +318,12 @@ impl<M: Machine> StateMachine<M> {
     /// Returns a number that grows while the `apply` thread makes progress. `None` if it is idle.
     pub(crate) fn current_step(&self) -> Option<u64> {
         self.shared.worker.current_step()
+    }
+
+    /// Waits until `committed` is applied, and passes a job through the `apply` thread and lock.
+    pub(crate) async fn test_apply(&self, committed: Option<LogId>) -> io::Result<()> {
+        self.applied().wait_for(|it| *it >= committed).await.map(drop).map_err(io::Error::other)?;
+        self.on_apply_thread(|shared| drop(shared.state.lock())).await
     }
 
     /// Subscribes to the id of the last applied entry.

@@ -50,7 +50,7 @@ impl<M: Machine> Repair<M> {
             return Err(io::Error::other("the leader's snapshot is too old"));
         }
         let rebuilt = self.state.rebuild(received.handle.clone(), &mut self.log).await;
-        received.discard();
+        received.discard().await;
         rebuilt
     }
 }

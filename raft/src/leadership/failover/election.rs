@@ -17,11 +17,8 @@ use crate::machine::Machine;
 /// Delay between consecutive candidates. It exceeds the skew in detecting the death plus one
 /// pre-vote round, after which an ongoing election is visible through its vote.
 pub(super) const STAGGER: Duration = Duration::from_millis(25);
-/// Minimum time allowed for an election before the next attempt.
+/// Minimum time allowed for an election before the next attempt. `backoff.rs` adds the syncs.
 const ELECTION_TIME_MIN: Duration = Duration::from_millis(150);
-/// Fsyncs allowed per election. One takes about six in sequence, and an earlier retry would abort
-/// an election that is merely slow.
-const SYNCS_PER_ELECTION: u32 = 8;
 /// Attempts per node, after which the normal election timeout takes over.
 const ROUNDS: u32 = 6;
 
@@ -37,8 +34,8 @@ pub(super) fn rank(
 }
 
 /// Returns the delay of an attempt, counted from the end of the previous round.
-fn slot(round: u32, rank: u32, sync_p99: Duration) -> Duration {
-    ELECTION_TIME_MIN.max(sync_p99 * SYNCS_PER_ELECTION) * round + STAGGER * rank
+fn slot(round: u32, rank: u32) -> Duration {
+    ELECTION_TIME_MIN * round + STAGGER * rank
 }
 
 impl<M: Machine> Failover<M> {
@@ -51,8 +48,7 @@ impl<M: Machine> Failover<M> {
             let dead = self.dead_lower_voters(&voters, current).await;
             // A learner cannot campaign.
             let Some(rank) = rank(&voters, current.leader.node, &dead, self.id) else { return };
-            let sync_p99 = self.log.commit_p99().unwrap_or_default();
-            let start = began + slot(round, rank, sync_p99);
+            let start = began + slot(round, rank);
             if self.wait_for_slot_or_leader(start, current).await {
                 return;
             }
@@ -62,12 +58,12 @@ impl<M: Machine> Failover<M> {
             if is_newer_leader(&vote, current) || self.connections.is_connected(current.leader) {
                 return;
             }
-            // A candidate that cannot persist its vote, or must not lead, only delays the others.
-            if self.stall.is_stalled() || self.digests.divergence().is_some() {
+            // A candidate that must not lead only delays the others.
+            if self.digests.divergence().is_some() {
                 return;
             }
             let has_other_candidate = vote != current.vote;
-            if has_other_candidate && round == 0 {
+            if has_other_candidate && round == 0 || !self.backoff.allows_campaign() {
                 continue;
             }
             self.counts.fast_elections.fetch_add(1, Ordering::Relaxed);
@@ -144,9 +140,9 @@ mod tests {
     #[test]
     fn slots_leave_time_for_an_election() {
         let millis = Duration::from_millis;
-        assert_eq!(slot(0, 0, millis(100)), Duration::ZERO);
-        assert_eq!(slot(0, 2, millis(100)), millis(50));
-        assert_eq!(slot(1, 0, millis(2)), millis(150));
-        assert_eq!(slot(2, 1, millis(20)), millis(345));
+        assert_eq!(slot(0, 0), Duration::ZERO);
+        assert_eq!(slot(0, 2), millis(50));
+        assert_eq!(slot(1, 0), millis(150));
+        assert_eq!(slot(2, 1), millis(325));
     }
 }

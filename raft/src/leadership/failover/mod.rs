@@ -30,8 +30,8 @@ use tokio::sync::oneshot;
 use crate::adapter::types::{Raft, Types, Vote};
 use crate::health::disk_reserve::DiskReserve;
 use crate::health::divergence::ReplicaDigests;
-use crate::health::watchdog::Stall;
 use crate::leadership::LeaderContact;
+use crate::leadership::backoff::Backoff;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::network::Dialer;
@@ -63,7 +63,7 @@ pub(crate) struct Failover<M: Machine> {
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) prober: Prober,
     pub(crate) counts: Arc<FailoverCounters>,
-    pub(crate) stall: Arc<Stall>,
+    pub(crate) backoff: Backoff<M>,
     pub(crate) digests: Arc<ReplicaDigests<M>>,
 }
 

@@ -110,7 +110,8 @@ impl Prober {
         loop {
             match self.network.probe(target.address.clone()).await {
                 Ok(socket) => {
-                    match greet(&self.handshake, socket, target.node, &target.address).await {
+                    let (node, address) = (target.node, &target.address);
+                    match greet(&self.handshake, socket, node, address, bytes::Bytes::new()).await {
                         Ok(hello) => return verdict(target, &hello),
                         // A process responded, but the handshake failed.
                         Err(status) if status.code() == Code::FailedPrecondition => {

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::Failover;
 use super::election::{STAGGER, rank};
 use crate::adapter::runtime;
-use crate::adapter::types::{LogId, Types, Vote};
+use crate::adapter::types::{LogId, Types, Vote, is_quorum};
 use crate::leadership::Contact;
 use crate::machine::Machine;
 
@@ -80,7 +80,7 @@ impl<M: Machine> Failover<M> {
     }
 
     fn is_eligible(&self) -> bool {
-        !self.stall.is_stalled()
+        self.backoff.allows_campaign()
             && !self.disk_reserve.is_full()
             && self.digests.divergence().is_none()
     }
@@ -163,7 +163,7 @@ impl<M: Machine> Failover<M> {
         let (mut granted, deadline) = (BTreeSet::from([self.id]), Instant::now() + self.heartbeat);
         while let Ok(Some(voter)) = timeout_at(deadline, calls.next()).await {
             granted.extend(voter);
-            if state.configs.iter().all(|it| it.intersection(&granted).count() * 2 > it.len()) {
+            if is_quorum(&state.configs, |id| granted.contains(&id)) {
                 return true;
             }
         }

@@ -386,6 +386,8 @@ impl Journal {
     /// Syncs the watermark, so that damage to the last group is detected after a power failure too.
     /// The seal cannot serve for that: it may share the damaged block, or not fit the segment.
     pub(crate) fn sync_watermark(&self) -> io::Result<()> {
+        // The sync of an unchanged file might not reach the disk, which a trial must test.
+        self.write_watermark()?;
         self.watermark.sync_data()
     }
 

@@ -23,6 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::vote::RaftLeaderId as _;
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
@@ -39,7 +40,8 @@ use crate::log::files::OpenedLog;
 use crate::log::flusher::Flusher;
 use crate::log::journal::Record;
 use crate::log::rows::Rows;
-use crate::log::writer::{Change, CommitTimes, PendingChanges, Request, Unflushed, Writer};
+use crate::log::times::{CommitTimes, Votes};
+use crate::log::writer::{Change, PendingChanges, Request, Unflushed, Writer};
 use crate::machine::Machine;
 
 use memory::{LogCache, size};
@@ -62,6 +64,7 @@ struct Shared<M: Machine> {
     budget_kib: u32,
     append_bytes: usize,
     commit_times: Arc<Mutex<CommitTimes>>,
+    votes: Mutex<Votes>,
     rows: Arc<Rows>,
     executor: Arc<dyn Executor>,
     /// Whether this directory has ever stored a vote or an entry.
@@ -129,6 +132,7 @@ impl<M: Machine> LogStore<M> {
             budget_kib,
             append_bytes: limits.append_bytes,
             commit_times,
+            votes: Mutex::default(),
             rows,
             executor: environment.executor.clone(),
         };
@@ -158,22 +162,40 @@ impl<M: Machine> LogStore<M> {
 
     /// Returns the durations of recent group commits, oldest first.
     pub(crate) fn commit_times(&self) -> Vec<Duration> {
-        self.shared.commit_times.lock().recent.iter().copied().collect()
+        self.shared.commit_times.lock().recent.iter().map(|(_, time)| *time).collect()
     }
 
     /// Returns the median duration of recent group commits.
     pub(crate) fn commit_p50(&self) -> Option<Duration> {
-        self.shared.commit_times.lock().p50()
+        self.shared.commit_times.lock().quantile(50)
     }
 
     /// Returns the 99th percentile of the duration of recent group commits.
     pub(crate) fn commit_p99(&self) -> Option<Duration> {
-        self.shared.commit_times.lock().p99()
+        self.shared.commit_times.lock().quantile(99)
     }
 
-    /// Returns the start of the write in progress, if any.
-    pub(crate) fn writing_since(&self) -> Option<Instant> {
-        self.shared.commit_times.lock().writing_since
+    pub(crate) fn first_commit_time(&self) -> Duration {
+        self.shared.commit_times.lock().first.unwrap_or_default()
+    }
+
+    pub(crate) fn last_commit_time(&self) -> Duration {
+        self.shared.commit_times.lock().recent.back().map(|(_, time)| *time).unwrap_or_default()
+    }
+
+    pub(crate) fn votes(&self) -> Votes {
+        *self.shared.votes.lock()
+    }
+
+    /// Returns a number that grows while the writer makes progress. `None` if it has no work.
+    pub(crate) fn current_step(&self) -> Option<u64> {
+        let has_work = self.shared.budget.available_permits() < self.shared.budget_kib as usize;
+        has_work.then(|| self.shared.commit_times.lock().steps)
+    }
+
+    /// Passes a synced write through the writer, without changing the log.
+    pub(crate) async fn test_sync(&self) -> io::Result<()> {
+        self.write(Change::SyncWatermark).await
     }
 
     /// Has the writer sync the journal's watermark once after each burst of commits. The writer's
@@ -185,6 +207,7 @@ impl<M: Machine> LogStore<M> {
             let count = self.shared.commit_times.lock().count;
             if count == previous
                 && count != synced
+                && self.current_step().is_none()
                 && let Ok(permit) = self.permit(0).await
             {
                 // A writer that has stopped has reported why.
@@ -332,6 +355,7 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
         self.shared.has_history.store(true, Ordering::Release);
         let row = codec::vote_to_wire(vote).encode_to_vec().into();
         let durable = self.shared.cache.read().vote;
+        self.shared.votes.lock().is_saving = true;
         if vote.is_committed()
             && durable.is_some_and(|vote_before| is_same_candidate(&vote_before, vote))
         {
@@ -341,6 +365,10 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
             self.write(Change::Vote(row)).await?;
         }
         self.shared.cache.write().vote = Some(*vote);
+        let is_new_term = durable.is_none_or(|it| it.leader_id().term() < vote.leader_id().term());
+        let mut votes = self.shared.votes.lock();
+        votes.terms_without_commit += u32::from(is_new_term);
+        (votes.is_saving, votes.saved_at) = (false, Some(Instant::now()));
         Ok(())
     }
 
@@ -349,6 +377,10 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.cache.write().committed = committed;
         if let Some(committed) = committed {
+            let term = self.shared.cache.read().vote.map(|vote| vote.leader_id().term());
+            if term == Some(committed.committed_leader_id().term) {
+                self.shared.votes.lock().terms_without_commit = 0;
+            }
             let id = codec::log_id_to_wire(&committed).encode_to_vec().into();
             *self.shared.committed.lock() = Some(id);
         }

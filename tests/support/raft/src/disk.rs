@@ -29,7 +29,6 @@ struct State {
     power_fails_in: Option<u64>,
     is_off: bool,
     latency: Option<StdRng>,
-    sync_latency: Duration,
     commit_delay: Duration,
 }
 
@@ -85,11 +84,6 @@ impl SimDisk {
     /// Adds this much simulated time to each later commit.
     pub fn set_commit_delay(&self, time: Duration) {
         self.0.lock().commit_delay = time;
-    }
-
-    /// Sets the fsync latency that a starting node measures.
-    pub fn set_sync_latency(&self, time: Duration) {
-        self.0.lock().sync_latency = time;
     }
 
     /// Makes only the n-th write, resize or sync fail.
@@ -200,9 +194,6 @@ impl Disk for SimDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let removed = self.0.lock().files.remove(path);
         removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
-    }
-    fn known_sync_latency(&self) -> Option<Duration> {
-        Some(self.0.lock().sync_latency)
     }
     fn latency(&self) -> Duration {
         let mut state = self.0.lock();

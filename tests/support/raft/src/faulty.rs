@@ -1,11 +1,12 @@
-//! A network wrapper that can cut connections, pause all traffic and falsify probe results.
+//! A network wrapper that can cut connections, degrade links, pause all traffic and falsify probe
+//! results.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,6 +14,7 @@ use raft::adapter::env::{BoxFuture, Listener, Network, Socket};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 /// One node's network with its injected faults.
@@ -34,7 +36,20 @@ struct State {
     unpaused: BTreeSet<String>,
     probe_mode: ProbeMode,
     falsified_probes: u64,
+    /// The faults of the connections that this node opens, by their address.
+    links: BTreeMap<String, LinkFault>,
 }
+
+/// A fault of the packets that a node sends, as it appears through TCP.
+pub enum LinkFault {
+    /// A full-size packet never arrives, and so nothing after it does.
+    DropsLarge,
+    /// This share of the packets is lost, and each retransmission waits twice as long.
+    Lossy(f64, Box<StdRng>),
+}
+
+const PACKET_BYTES_MAX: usize = 1_400;
+const RETRANSMISSION: Duration = Duration::from_millis(200);
 
 /// The behaviour of a node's probes.
 #[derive(Default)]
@@ -58,6 +73,13 @@ impl Faults {
     /// Closes every connection accepted so far.
     pub fn close_connections(&self) {
         std::mem::take(&mut self.0.lock().cut).cancel();
+    }
+
+    /// Sets or ends the fault of the link to `address`.
+    pub fn set_link(&self, address: String, fault: Option<LinkFault>) {
+        let links = &mut self.0.lock().links;
+        links.remove(&address);
+        links.extend(fault.map(|fault| (address, fault)));
     }
 
     /// Pauses reads, writes and accepts without closing anything, like a stopped process.
@@ -146,7 +168,15 @@ impl Faults {
         remote: Option<String>,
     ) -> Box<dyn Socket> {
         let cut = Box::pin(cut.cancelled_owned());
-        Box::new(FaultySocket { inner, faults: self.clone(), cut, is_cut: false, remote })
+        Box::new(FaultySocket {
+            inner,
+            faults: self.clone(),
+            cut,
+            is_cut: false,
+            remote,
+            is_blocked: false,
+            retransmission: None,
+        })
     }
 }
 
@@ -216,9 +246,31 @@ struct FaultySocket {
     is_cut: bool,
     /// The address that this node connected to; none for an accepted connection.
     remote: Option<String>,
+    is_blocked: bool,
+    retransmission: Option<Pin<Box<Sleep>>>,
 }
 
 impl FaultySocket {
+    /// Waits for the retransmissions of a write, and returns whether it arrives.
+    fn poll_link(&mut self, context: &mut Context<'_>, bytes: usize) -> Poll<bool> {
+        if let (Some(remote), None) = (&self.remote, &self.retransmission) {
+            match self.faults.0.lock().links.get_mut(remote) {
+                Some(LinkFault::DropsLarge) => self.is_blocked |= bytes > PACKET_BYTES_MAX,
+                Some(LinkFault::Lossy(share, random)) => {
+                    let losses = (0..8).take_while(|_| random.random_bool(*share)).count();
+                    let delay = RETRANSMISSION * ((1 << losses) - 1);
+                    self.retransmission = (losses > 0).then(|| Box::pin(sleep(delay)));
+                }
+                None => {}
+            }
+        }
+        if let Some(delay) = &mut self.retransmission {
+            ready!(delay.as_mut().poll(context));
+            self.retransmission = None;
+        }
+        Poll::Ready(!self.is_blocked)
+    }
+
     fn poll_cut(&mut self, context: &mut Context<'_>) -> bool {
         self.is_cut = self.is_cut || self.cut.as_mut().poll(context).is_ready();
         self.is_cut
@@ -256,6 +308,9 @@ impl AsyncWrite for FaultySocket {
         }
         if self.faults.is_paused(context) {
             return Poll::Pending;
+        }
+        if !ready!(self.poll_link(context, bytes.len())) {
+            return Poll::Ready(Ok(bytes.len()));
         }
         Pin::new(&mut self.inner).poll_write(context, bytes)
     }

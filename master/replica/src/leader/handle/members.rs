@@ -134,7 +134,7 @@ impl Handle {
     /// Returns the active feature level.
     #[must_use]
     pub fn level(&self) -> u32 {
-        self.node().read(|replica| replica.state().level())
+        self.node().level()
     }
 
     /// Reads the entries of one audit log file. An `age` of 0 is the newest file.

@@ -8,6 +8,7 @@
 //! - `members.rs`: cluster membership, ACLs, the audit log and backups
 //! - `membership_worker.rs`: executes membership changes
 //! - `forwarding.rs`: forwards a follower's commands to the leader
+//! - `stall.rs`: releases the callers of an event loop that has stalled
 //! - `succession.rs`: gives the lead back if a drill's failover leaves agents behind
 
 pub(super) mod events;
@@ -15,6 +16,7 @@ mod forwarding;
 mod members;
 mod membership_worker;
 mod reads;
+mod stall;
 mod succession;
 
 use std::sync::Arc;
@@ -37,7 +39,7 @@ use super::runtime::agent_outbox;
 use super::runtime::agent_outbox::Fenced;
 use super::runtime::agent_reader::AgentStream;
 use super::runtime::backlog::Call;
-use super::runtime::event_loop::{Leader, Shared};
+use super::runtime::event_loop::{Leader, Shared, Task};
 use super::runtime::inbox::{Inbox, NewSession};
 use super::types::event::SessionId;
 use super::types::request::{ProposeFailure, Request, RequestError, WaitError};
@@ -62,7 +64,16 @@ impl Handle {
     /// node is the leader.
     #[must_use]
     pub fn start(node: Node<Replica>, config: Config) -> Self {
-        Self { shared: Arc::new(Leader::start(node, config)) }
+        Self::start_wrapped(node, config, |task| task)
+    }
+
+    /// Like [`Self::start`], for a simulation that delays the loop.
+    pub fn start_wrapped(
+        node: Node<Replica>,
+        config: Config,
+        wrap: impl FnOnce(Task) -> Task,
+    ) -> Self {
+        Self { shared: Arc::new(Leader::start(node, config, wrap)) }
     }
 
     pub fn node(&self) -> &Node<Replica> {
@@ -141,7 +152,13 @@ impl Handle {
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(ProposeFailure::NoLeader),
         }
         // The loop answers every call that it received before it exits.
-        answer.await.map_err(|_| ProposeFailure::NoLeader)
+        tokio::select! {
+            biased;
+            answer = answer => answer.map_err(|_| ProposeFailure::NoLeader),
+            () = self.loop_stalled() => {
+                Err(ProposeFailure::Overloaded { retry_after: RETRY_AFTER })
+            }
+        }
     }
 
     /// Subscribes a scheduler and returns its event stream. An invalid framework gets an ERROR
@@ -273,10 +290,13 @@ impl Handle {
     pub async fn shutdown(&self) {
         self.shared.shutdown.cancel();
         let event_loop = self.shared.event_loop.lock().take();
-        if let Some(event_loop) = event_loop
-            && let Err(error) = event_loop.await
-        {
-            tracing::error!(%error, "the leader's event loop did not exit cleanly");
+        let Some(event_loop) = event_loop else { return };
+        tokio::select! {
+            biased;
+            exit = event_loop => if let Err(error) = exit {
+                tracing::error!(%error, "the leader's event loop did not exit cleanly");
+            },
+            () = self.loop_stalled() => tracing::warn!("stopping without the stalled event loop"),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_protocol::usage::UsageReport;
-use raft::ProposeError;
+use raft::{ProposeError, Stage};
 use resources::types::id::AgentId;
 
 use super::Handle;
@@ -90,6 +90,10 @@ impl Handle {
     /// Waits until the local state satisfies the requested consistency.
     async fn catch_up(&self, consistency: Consistency) -> Result<(), ReadFailure> {
         self.shared.node.check_not_quarantined().map_err(|_| ReadFailure::Quarantined)?;
+        // The read would wait for the state's lock.
+        if self.shared.node.progress().is_stalled(Stage::Apply) {
+            return Err(ReadFailure::NoLeader);
+        }
         match consistency {
             Consistency::Stale => Ok(()),
             Consistency::Linearizable => {

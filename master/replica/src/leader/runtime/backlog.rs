@@ -211,6 +211,11 @@ impl Backlog {
         self.queue.lock().as_ref().map_or(0, |queue| queue.by_finish.len())
     }
 
+    /// Drops the waiting calls.
+    pub(crate) fn clear(&self) {
+        self.queue.lock().as_mut().map(std::mem::take);
+    }
+
     /// Drops all present and future calls.
     pub(super) fn close(&self) {
         *self.queue.lock() = None;

@@ -1,14 +1,17 @@
 //! The event loop: owns the core and all queues, waits for input and collects it into batches.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raft::{AppliedBatch, ClusterIdError, Leadership as NodeLeadership, Node, ProposeError};
+use raft::{
+    AppliedBatch, ClusterIdError, Leadership as NodeLeadership, Node, ProposeError, Pulse, Stage,
+};
 use resources::types::id::{ClusterId, StreamId, Term};
 use resources::types::time::Timestamp;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -40,6 +43,9 @@ const DRAINED_AGENT_MESSAGES_MAX: usize = 128;
 /// Number of yields to other tasks before a batch is closed. Larger batches need fewer fsyncs.
 const BATCHING_YIELDS: usize = 2;
 
+/// The future of the event loop.
+pub type Task = BoxFuture<'static, ()>;
+
 /// The event loop.
 pub(crate) struct Leader {
     pub(super) node: Node<Replica>,
@@ -68,7 +74,8 @@ pub(crate) struct Leader {
     pub(super) reader_task: JoinSet<()>,
     /// One task per scheduler stream, which completes when the stream closes.
     pub(super) watchers: JoinSet<StreamId>,
-    pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) pulse: Pulse,
+    pub(super) leadership: Arc<watch::Sender<Leadership>>,
     pub(super) sessions: watch::Sender<SessionViews>,
     pub(super) counts: watch::Sender<Arc<Counts>>,
     pub(super) shutdown: CancellationToken,
@@ -82,6 +89,9 @@ pub(crate) struct Shared {
     pub(crate) inbox: mpsc::Sender<Inbox>,
     pub(crate) agents_inbox: mpsc::Sender<Inbox>,
     pub(crate) leadership: watch::Receiver<Leadership>,
+    /// For `handle/stall.rs`. It is weak, so that the channel still closes when the loop exits.
+    pub(crate) leadership_sender: Weak<watch::Sender<Leadership>>,
+    pub(crate) abandoned: Notify,
     pub(crate) sessions: watch::Receiver<SessionViews>,
     pub(crate) counts: watch::Receiver<Arc<Counts>>,
     pub(crate) identity: MasterIdentity,
@@ -103,7 +113,11 @@ pub(super) type Assumed = (Timestamp, mpsc::UnboundedReceiver<AppliedBatch<Repli
 
 impl Leader {
     /// Starts the event loop. It acts as leader whenever the Raft node is the leader.
-    pub(crate) fn start(node: Node<Replica>, config: Config) -> Shared {
+    pub(crate) fn start(
+        node: Node<Replica>,
+        config: Config,
+        wrap: impl FnOnce(Task) -> Task,
+    ) -> Shared {
         let (inbox_sender, inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
         let (agents_sender, agents_inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
         let (agent_reader, reader_task) = AgentReader::new(agents_sender.clone());
@@ -138,15 +152,17 @@ impl Leader {
             agent_reader,
             reader_task: JoinSet::from_iter([reader_task]),
             watchers: JoinSet::new(),
-            leadership,
+            pulse: node.pulse(Stage::Loop),
+            leadership: Arc::new(leadership),
             sessions,
             counts,
             shutdown: shutdown.clone(),
             node: node.clone(),
             config,
         };
-        let event_loop = tokio::spawn(leader.run());
         Shared {
+            leadership_sender: Arc::downgrade(&leader.leadership),
+            abandoned: Notify::new(),
             clock,
             node,
             backlog,
@@ -157,7 +173,7 @@ impl Leader {
             counts: counts_receiver,
             identity,
             shutdown,
-            event_loop: Mutex::new(Some(event_loop)),
+            event_loop: Mutex::new(Some(tokio::spawn(wrap(Box::pin(leader.run()))))),
             next_session_id: AtomicU64::new(1),
         }
     }
@@ -264,7 +280,7 @@ impl Leader {
     /// Returns an event if all masters support a higher feature level than the active one.
     pub(super) fn level_event(&self) -> Option<Event> {
         let level = self.node.common_level();
-        let is_higher = level > self.node.read(|replica| replica.state().level());
+        let is_higher = level > self.node.level();
         is_higher.then_some(Event::LevelSupported { level })
     }
 

@@ -24,6 +24,7 @@ impl Leader {
         events.push(Event::InboxDrained);
         let mut events = VecDeque::from(events);
         while !events.is_empty() {
+            self.pulse.beat();
             let started = Instant::now();
             let now = self.proposer.now();
             let core = &mut self.core;

@@ -1,0 +1,226 @@
+//! Decides from periodic samples which stages are stalled, when a leader looks for a successor, and
+//! when a node leaves an election to the others. Pure.
+
+use std::time::Duration;
+
+use crate::progress::{PerStage, Stage, Stall};
+
+/// The most that one sample adds. A pause of the whole process is no stage's fault.
+const ELAPSED_MAX: Duration = Duration::from_millis(500);
+/// A delay still counts in trials for this long after its end, so that a voter that is just as slow
+/// as the leader does not pass between two delays.
+const DELAY_MEMORY: Duration = Duration::from_secs(2);
+/// A process that uses more than this fraction of a core is busy, and not blocked or starved.
+const BUSY_DIVISOR: u32 = 7;
+/// A successor must be this many times faster. One commit can wait for three syncs in a row.
+const SPEEDUP: u32 = 4;
+const BUDGET_MAX: Duration = Duration::from_secs(5);
+/// The time for which a node counts as degraded after it has given way.
+const PROBATION: Duration = Duration::from_secs(30);
+/// Resignations within this time lengthen the wait before the next, up to `DOUBLINGS_MAX` times.
+const RESIGNATION_MEMORY: Duration = Duration::from_secs(600);
+const DOUBLINGS_MAX: usize = 5;
+
+/// The node at one moment.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Sample {
+    /// For each stage that has work, a number that changes when it makes progress.
+    pub(super) positions: PerStage<Option<u64>>,
+    /// The time since the previous sample, and the CPU time that the process has used in it.
+    pub(super) elapsed: Duration,
+    pub(super) cpu: Duration,
+    pub(super) has_leader: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Timer {
+    position: Option<u64>,
+    delay: Duration,
+    cpu: Duration,
+    /// The longest recent delay, and the time at which it expires.
+    peak: (Duration, Duration),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Rule {
+    /// The limit of a stage that waits, and of one that computes. A successor would have to repeat
+    /// a computation, so only a long one is a fault.
+    wait_limit: Duration,
+    compute_limit: Duration,
+    now: Duration,
+    timers: PerStage<Timer>,
+    leader_seen_at: Duration,
+    resignations: Vec<(Duration, Stage)>,
+}
+
+impl Rule {
+    pub(super) fn new(wait_limit: Duration, compute_limit: Duration) -> Self {
+        Self { wait_limit, compute_limit, ..Self::default() }
+    }
+
+    pub(super) fn observe(&mut self, sample: &Sample) {
+        let elapsed = sample.elapsed.min(ELAPSED_MAX);
+        self.now += elapsed;
+        let now = self.now;
+        if sample.has_leader {
+            self.leader_seen_at = now;
+        }
+        self.resignations.retain(|(at, _)| now - *at < RESIGNATION_MEMORY);
+        let is_applying = sample.positions[Stage::Apply as usize].is_some();
+        for (stage, timer) in Stage::ALL.into_iter().zip(&mut self.timers) {
+            let position = sample.positions[stage as usize];
+            // These may be waiting for the state's lock, which `apply` holds.
+            let is_excused = is_applying && matches!(stage, Stage::Loop | Stage::Port);
+            if position.is_none() || position != timer.position {
+                *timer = Timer { position, peak: timer.peak, ..Timer::default() };
+            } else if !is_excused {
+                timer.delay += elapsed;
+                timer.cpu += sample.cpu;
+            }
+            if timer.delay >= timer.peak.0 || now >= timer.peak.1 {
+                timer.peak = (timer.delay, now + DELAY_MEMORY);
+            }
+        }
+    }
+
+    fn stuck_limit(&self, stage: Stage) -> Duration {
+        match stage {
+            Stage::Apply => self.compute_limit,
+            _ => self.compute_limit.max(self.wait_limit),
+        }
+    }
+
+    fn limit(&self, stage: Stage) -> Duration {
+        let Timer { delay, cpu, .. } = self.timers[stage as usize];
+        match stage {
+            Stage::Apply | Stage::CatchUp => self.stuck_limit(stage),
+            Stage::Loop | Stage::Port if cpu > delay / BUSY_DIVISOR => self.stuck_limit(stage),
+            _ => self.wait_limit,
+        }
+    }
+
+    pub(super) fn stalls(&self) -> impl Iterator<Item = Stall> {
+        Stage::ALL.into_iter().filter_map(|stage| {
+            let duration = self.timers[stage as usize].delay;
+            let is_stuck = duration >= self.stuck_limit(stage);
+            (duration >= self.limit(stage)).then_some(Stall { stage, duration, is_stuck })
+        })
+    }
+
+    pub(super) fn delays(&self) -> PerStage<Duration> {
+        self.timers.map(|timer| timer.peak.0)
+    }
+
+    /// Returns the stage for which a leader should give way, and the time within which a successor
+    /// must pass each stage. A fault that keeps returning probably follows the load, and no
+    /// election cures that, so from the third time on the leader waits longer.
+    pub(super) fn reason_to_give_way(&self) -> Option<(Stage, Duration)> {
+        self.stalls().find_map(|Stall { stage, duration, .. }| {
+            let earlier = self.resignations.iter().filter(|(_, it)| *it == stage).count();
+            let factor = 1 << earlier.saturating_sub(1).min(DOUBLINGS_MAX);
+            let is_due = duration >= self.limit(stage).saturating_mul(factor);
+            is_due.then(|| (stage, BUDGET_MAX.min(duration / SPEEDUP)))
+        })
+    }
+
+    pub(super) fn record_resignation(&mut self, stage: Stage) {
+        self.resignations.push((self.now, stage));
+    }
+
+    /// Returns whether this node should lead only if no other can.
+    pub(super) fn is_degraded(&self) -> bool {
+        self.stalls().next().is_some()
+            || self.resignations.last().is_some_and(|(at, _)| self.now - *at < PROBATION)
+    }
+
+    /// Returns whether the others still have time to elect one of them, if their votes take `sync`.
+    /// A degraded node must campaign in the end, because it may have the only log that can win.
+    pub(super) fn is_deferring(&self, sync: Duration) -> bool {
+        self.is_degraded() && self.now - self.leader_seen_at < self.wait_limit * 4 / 3 + sync * 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICK: Duration = Duration::from_millis(100);
+
+    fn rule() -> Rule {
+        Rule::new(TICK * 15, TICK * 50)
+    }
+
+    fn waiting(stages: &[Stage]) -> Sample {
+        let positions = Stage::ALL.map(|stage| stages.contains(&stage).then_some(0));
+        Sample { positions, elapsed: TICK, has_leader: true, ..Sample::default() }
+    }
+
+    /// Returns the number of ticks after which the leader should give way, and the stage.
+    fn verdict(rule: &mut Rule, sample: impl Fn(u64) -> Sample) -> Option<(u64, Stage)> {
+        rule.observe(&waiting(&[]));
+        (0..1_000).find_map(|tick| {
+            rule.observe(&sample(tick));
+            Some((tick, rule.reason_to_give_way()?.0))
+        })
+    }
+
+    #[test]
+    fn the_stage_that_others_wait_for_is_blamed() {
+        for (stages, cpu, expected) in [
+            (&[][..], Duration::ZERO, None),
+            (&[Stage::Quorum], TICK, Some((15, Stage::Quorum))),
+            (&[Stage::Quorum, Stage::Log], Duration::ZERO, Some((15, Stage::Log))),
+            (&[Stage::Loop], TICK / 20, Some((15, Stage::Loop))),
+            (&[Stage::Loop], TICK / 2, Some((50, Stage::Loop))),
+            (&[Stage::Port, Stage::Loop, Stage::Apply], Duration::ZERO, Some((50, Stage::Apply))),
+        ] {
+            assert_eq!(verdict(&mut rule(), |_| Sample { cpu, ..waiting(stages) }), expected);
+        }
+    }
+
+    #[test]
+    fn a_leader_that_always_has_work_and_makes_progress_stays() {
+        let busy = |tick| Sample { positions: [Some(tick / 12); _], ..waiting(&[]) };
+        assert_eq!(verdict(&mut rule(), busy), None);
+    }
+
+    #[test]
+    fn a_pause_of_the_process_is_no_stall() {
+        let mut rule = rule();
+        rule.observe(&waiting(&Stage::ALL));
+        rule.observe(&Sample { elapsed: TICK * 600, ..waiting(&Stage::ALL) });
+        assert_eq!(rule.stalls().next(), None);
+    }
+
+    #[test]
+    fn a_delay_is_remembered_briefly() {
+        let mut rule = rule();
+        verdict(&mut rule, |_| waiting(&[Stage::Log]));
+        for expected in [TICK * 15, Duration::ZERO] {
+            (0..10).for_each(|_| rule.observe(&waiting(&[])));
+            assert_eq!(rule.delays()[Stage::Log as usize], expected);
+        }
+    }
+
+    #[test]
+    fn a_fault_that_returns_causes_ever_fewer_elections() {
+        let mut rule = rule();
+        for (idle, expected) in [(0, 15), (0, 15), (0, 30), (0, 60), (6_000, 15)] {
+            (0..idle).for_each(|_| rule.observe(&waiting(&[])));
+            assert_eq!(verdict(&mut rule, |_| waiting(&[Stage::Loop])).unwrap().0, expected);
+            rule.record_resignation(Stage::Loop);
+        }
+    }
+
+    #[test]
+    fn a_node_that_gave_way_campaigns_last() {
+        let mut rule = rule();
+        rule.record_resignation(Stage::Quorum);
+        for (ticks, has_leader, expected) in
+            [(19, false, true), (1, false, false), (1, true, true), (300, true, false)]
+        {
+            (0..ticks).for_each(|_| rule.observe(&Sample { has_leader, ..waiting(&[]) }));
+            assert_eq!(rule.is_deferring(Duration::ZERO), expected);
+        }
+    }
+}
