@@ -94,6 +94,34 @@ tests:
       - {eval_time: 290m, alertname: HoldfastDiskStalled}
   - interval: 1m
     input_series:
+      - series: 'master_raft_stalled_seconds{cause="large_packets",instance="m1:5050",job="holdfast-master"}'
+        values: 0+0x119 20+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastMasterStalled}
+      - eval_time: 170m
+        alertname: HoldfastMasterStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, cause: large_packets, instance: "m1:5050", job: "holdfast-master"}
+            exp_annotations:
+              summary: "Master m1:5050 is stalled: large_packets."
+              runbook: docs/operate/alerts.md#holdfastmasterstalled
+      - {eval_time: 290m, alertname: HoldfastMasterStalled}
+  - interval: 1m
+    input_series:
+      - series: 'master_raft_resignations_total{cause="large_packets",instance="m1:5050",job="holdfast-master"}'
+        values: 0+0x119 1+0x179
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastLeaderGaveWay}
+      - eval_time: 125m
+        alertname: HoldfastLeaderGaveWay
+        exp_alerts:
+          - exp_labels: {severity: warning, cause: large_packets, instance: "m1:5050", job: "holdfast-master"}
+            exp_annotations:
+              summary: "Master m1:5050 gave way as leader: large_packets."
+              runbook: docs/operate/alerts.md#holdfastleadergaveway
+      - {eval_time: 290m, alertname: HoldfastLeaderGaveWay}
+  - interval: 1m
+    input_series:
       - series: 'master_raft_fsync_p99_seconds{instance="m1:5050",job="holdfast-master"}'
         values: 0.002+0x119 0.2+0x59 0.002+0x119
       - series: 'master_raft_election_timeout_seconds{instance="m1:5050",job="holdfast-master"}'

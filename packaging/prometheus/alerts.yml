@@ -82,6 +82,21 @@ groups:
           summary: "{{ $value }} unplanned elections in the last hour."
           runbook: docs/operate/alerts.md#holdfastelections
 
+      - alert: HoldfastMasterStalled
+        expr: master_raft_stalled_seconds{cause!~"disk|catch_up"} > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "Master {{ $labels.instance }} is stalled: {{ $labels.cause }}."
+          runbook: docs/operate/alerts.md#holdfastmasterstalled
+
+      - alert: HoldfastLeaderGaveWay
+        expr: increase(master_raft_resignations_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Master {{ $labels.instance }} gave way as leader: {{ $labels.cause }}."
+          runbook: docs/operate/alerts.md#holdfastleadergaveway
+
       - alert: HoldfastDiskStalled
         expr: master_raft_disk_stalled_seconds > 0
         for: 15s

@@ -300,6 +300,7 @@ fn expressions() -> Vec<(&'static str, String)> {
 #[test]
 fn metrics_of_alerts_and_dashboard_are_published() {
     let mut sources = fs::read_to_string(root().join("agent/src/metrics.rs")).unwrap();
+    sources.push_str(&fs::read_to_string(root().join("raft/src/progress.rs")).unwrap());
     for path in files(&root().join("master/src/metrics")) {
         sources.push_str(&fs::read_to_string(path).unwrap());
     }
@@ -314,7 +315,7 @@ fn metrics_of_alerts_and_dashboard_are_published() {
         let matchers = text.split('{').skip(1).filter_map(|rest| rest.split('}').next());
         let matchers =
             matchers.flat_map(|all| all.split(',')).filter(|one| !one.starts_with("job="));
-        let labels = matchers.flat_map(|one| one.split(['=', '~', '"', '|']));
+        let labels = matchers.flat_map(|one| one.split(['=', '!', '~', '"', '|']));
         // Grafana's variables start with `$`.
         let labels = labels.filter(|word| !word.starts_with('$'));
         let unknown = names.chain(labels).filter(|name| !name.is_empty() && !is_published(name));

@@ -13,9 +13,10 @@ pub fn merge_elections(mut seen: Vec<Election>) -> Vec<Election> {
     let mut by_term = BTreeMap::new();
     for election in seen {
         // A master learns the cause only with the log, which may be after it learns the leader.
-        let cause = election.cause;
+        let (cause, stall) = (election.cause, election.stall.clone());
         let first = by_term.entry(election.term).or_insert(election);
         first.cause = first.cause.or(cause);
+        first.stall = first.stall.take().or(stall);
     }
     by_term.into_values().rev().collect()
 }

@@ -84,6 +84,8 @@ pub struct Survey {
     pub masters: Vec<Master>,
     /// The entries of `/api/v1/servers`.
     pub members: Vec<Member>,
+    /// Whether the leader that the masters name serves no read.
+    pub is_leader_silent: bool,
     /// The number of agents.
     pub agent_count: usize,
     /// The unhealthy agents.
@@ -129,10 +131,16 @@ impl Survey {
         merged(self.remedies(topic).filter(|it| subjects.contains(&it.subject.as_str())))
     }
 
-    /// Returns the leader reported with the highest term.
+    /// Returns the leader reported with the highest term, unless it is silent.
     #[must_use]
     pub fn leader(&self) -> Option<&Leader> {
-        self.servers().filter(|it| it.leader.is_some()).max_by_key(|it| it.term)?.leader.as_ref()
+        let naming = self.servers().filter(|it| it.leader.is_some() && !self.is_leader_silent);
+        naming.max_by_key(|it| it.term)?.leader.as_ref()
+    }
+
+    /// Returns whether a master reports a stall, which explains its other symptoms.
+    pub(crate) fn is_stalled(&self, id: u64) -> bool {
+        self.fitness.get(&id).is_some_and(|own| own.stall.is_some())
     }
 
     /// Reads everything but `masters` and `members`, which the caller has filled in.
@@ -172,8 +180,8 @@ impl Survey {
             self.secret_keys.extend(found.map(|it| (address.clone(), it)));
         }
         let ids: Vec<u64> = self.servers().map(|server| server.id).collect();
-        let reads: Vec<_> =
-            addresses.iter().map(|it| get(source, Some(it), routes::get_fitness())).collect();
+        let route = || routes::get_fitness().flag("commit", true);
+        let reads: Vec<_> = addresses.iter().map(|it| get(source, Some(it), route())).collect();
         for (answer, id) in join_all(reads).await.into_iter().zip(ids) {
             let what = format!("whether master {id} could lead");
             let found = self.take(Subject::Masters, &what, answer);

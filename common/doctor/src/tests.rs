@@ -135,6 +135,17 @@ fn fitness() {
 }
 
 #[test]
+fn progress() {
+    let own = |changes: Value| ("fitness", with(json!(schema::Fitness::default()), &changes));
+    let stall =
+        |seconds: u32| json!({"cause": "large_packets", "message": "why", "seconds": seconds});
+    check(own(json!({"commits": false})), Problem, Kind::Master, "did not commit");
+    check(own(json!({"commits": false, "stall": stall(7)})), Problem, Kind::Master, "7 s: why");
+    check(own(json!({"resignation": stall(599)})), Severity::Note, Kind::Master, "lower the MTU");
+    assert!(findings(&[own(json!({"commits": true, "resignation": stall(600)}))]).is_empty());
+}
+
+#[test]
 fn backups() {
     let health = |changes: Value| {
         let good = json!({"service": "db", "instance": "db-0", "captured_at": NOW - DAY});

@@ -19,23 +19,37 @@ pub(super) fn samples(raft: &RaftStats) -> Vec<Sample> {
             .mesos("registrar/log/ensemble_size"),
         Sample::only_mesos("registrar/log/recovered", flag(raft.applied >= raft.committed)),
         Sample::only_mesos("registrar/registry_size_bytes", count(raft.snapshot_bytes)),
+        Sample::gauge(
+            "master_raft_fsync_p50_seconds",
+            "Median latency of a log write, including its fsync; 0 without recent writes.",
+            raft.commit_p50.unwrap_or_default().as_secs_f64(),
+        ),
+        Sample::gauge(
+            "master_raft_fsync_p99_seconds",
+            "99th percentile latency of a log write, including its fsync; 0 without recent writes.",
+            raft.commit_p99.unwrap_or_default().as_secs_f64(),
+        )
+        .mesos("registrar/log/fsync_p99_secs"),
     ];
-    if let Some(p50) = raft.commit_p50 {
-        let help = "Median latency of a log write, including its fsync.";
-        samples.push(Sample::gauge("master_raft_fsync_p50_seconds", help, p50.as_secs_f64()));
-    }
-    if let Some(p99) = raft.commit_p99 {
-        let help = "99th percentile latency of a log write, including its fsync.";
-        samples.push(
-            Sample::gauge("master_raft_fsync_p99_seconds", help, p99.as_secs_f64())
-                .mesos("registrar/log/fsync_p99_secs"),
-        );
-    }
+    samples.extend(progress(raft));
     samples.extend(timer("registrar/state_store_ms", &raft.commit_times));
     samples.extend(comparison(raft));
     samples.extend(timing(raft));
     samples.extend(failover(raft));
     samples
+}
+
+fn progress(raft: &RaftStats) -> impl Iterator<Item = Sample> {
+    let stalls = raft::Stage::ALL.map(|stage| {
+        let stall = raft.stalls.iter().find(|it| it.stage == stage);
+        let seconds = stall.map_or(0.0, |it| it.duration.as_secs_f64());
+        let help = "Duration of this master's current stall, by cause; 0 without one.";
+        Sample::gauge("master_raft_stalled_seconds", help, seconds).label("cause", stage.name())
+    });
+    stalls.into_iter().chain(raft.resignations.iter().map(|(stage, times)| {
+        let help = "Number of times this master gave way as leader, by cause.";
+        Sample::counter("master_raft_resignations_total", help, *times).label("cause", stage.name())
+    }))
 }
 
 fn comparison(raft: &RaftStats) -> [Sample; 6] {
@@ -78,20 +92,16 @@ fn timing(raft: &RaftStats) -> Vec<Sample> {
     let mut samples = Vec::new();
     if let Some(timing) = raft.timing {
         for (family, help, value) in [
-            (
-                "master_raft_heartbeat_interval_seconds",
-                "Heartbeat interval, adjusted for the measured disk latency.",
-                timing.heartbeat,
-            ),
+            ("master_raft_heartbeat_interval_seconds", "Heartbeat interval.", timing.heartbeat),
             (
                 "master_raft_election_timeout_seconds",
-                "Minimum election timeout, adjusted for the measured disk latency.",
+                "Minimum election timeout. Failed elections raise it until the next commit.",
                 timing.election_timeout,
             ),
             (
                 "master_raft_start_sync_p99_seconds",
-                "99th percentile fsync latency measured at startup.",
-                timing.sync_p99,
+                "Latency of the first log write since the start.",
+                timing.first_sync,
             ),
         ] {
             samples.push(Sample::gauge(family, help, value.as_secs_f64()));

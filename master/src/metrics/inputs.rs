@@ -74,6 +74,8 @@ pub(crate) struct RaftStats {
     pub(crate) is_disk_full: bool,
     /// Duration of the current disk stall, if any.
     pub(crate) disk_stalled: Option<Duration>,
+    pub(crate) stalls: Vec<raft::Stall>,
+    pub(crate) resignations: Vec<(raft::Stage, u64)>,
     pub(crate) comparisons: ComparisonStats,
     pub(crate) follower_losses: u64,
 }

@@ -81,6 +81,11 @@ async fn gather(client: &mut Client) -> Result<Survey, Failure> {
         cluster.members = match client.get(routes::list_servers()).await {
             // A rejected certificate ends the call, and the findings name its master.
             Err(Failure::Refused(_)) if has_failure => Vec::new(),
+            // The masters' own reports say why.
+            Err(Failure::NoLeader(_)) => {
+                cluster.is_leader_silent = true;
+                Vec::new()
+            }
             members => members?.value,
         };
     }

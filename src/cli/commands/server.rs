@@ -163,7 +163,7 @@ async fn members(client: &mut Client, output: Output, view: &ListFlags) -> Resul
 async fn elections(client: &mut Client, output: Output, view: &ListFlags) -> Result<(), Failure> {
     let cells = |it: &Election| {
         let gap = cell(&it.gap_seconds.map(time::millis));
-        row![it.term, it.leader, time::date(it.time), cell(&it.cause), gap]
+        row![it.term, it.leader, time::date(it.time), cell(&it.cause), gap, cell(&it.stall)]
     };
     let fetch = async |client: &mut Client| {
         let mut seen = client.get(routes::list_elections()).await?.to_vec();
@@ -173,7 +173,7 @@ async fn elections(client: &mut Client, output: Output, view: &ListFlags) -> Res
         let others = running.map(|(address, _)| client.probe(address, routes::list_elections()));
         seen.extend(join_all(others).await.iter().flatten().flat_map(|it| it.to_vec()));
         let all = doctor::merge_elections(seen);
-        Ok(Listing::new("TERM, LEADER, TIME, CAUSE, GAP", all.iter().map(cells), json!(all)))
+        Ok(Listing::new("TERM, LEADER, TIME, CAUSE, GAP, STALL", all.iter().map(cells), json!(all)))
     };
     view.show(client, output, fetch).await
 }

@@ -40,7 +40,10 @@ static ELECTIONS: List<(Election, f64)> = List {
         ("Time", "", |(it, _)| cell::age(it.time).class("event").note(format::utc(it.time))),
         ("Term", "", |(it, _)| field(&it.term)),
         ("Elected", "", |(it, _)| cell::text(format!("Master {}", it.leader))),
-        ("Cause", "", |(it, _)| cell::state(it.cause.map_or("unknown", |cause| cause.as_str()))),
+        ("Cause", "", |(it, _)| {
+            let cause = cell::state(it.cause.map_or("unknown", |cause| cause.as_str()));
+            it.stall.iter().fold(cause, |cell, stall| cell.note(format!("stalled: {stall}")))
+        }),
         ("Time without a leader", "", |(it, longest)| match it.gap_seconds {
             Some(gap) => cell::duration(it.gap_seconds).bar("fill", gap, *longest),
             None => Cell::default().note("not measured"),

@@ -18,6 +18,11 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         && followers().any(|(_, it)| has(it, Cause::AgentsUntested));
     for (id, faults) in &all {
         let faults = faults.iter().filter(|it| !is_untested || it.cause != Cause::AgentsUntested);
+        // `progress.rs` reports these with better advice.
+        let stall = survey.fitness.get(id).and_then(|own| own.stall.as_ref());
+        let faults = faults.filter(|it| {
+            stall.is_none_or(|stall| it.message != stall.message && it.cause != Cause::DiskStalled)
+        });
         findings.extend(faults.filter_map(|fault| finding(*id, fault, is_key_lost)));
     }
     findings.extend(is_untested.then(|| {

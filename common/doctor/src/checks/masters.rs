@@ -30,7 +30,8 @@ pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         masters.flat_map(|master| check_master(master, cluster)).collect();
     findings.extend(leadership(cluster));
-    findings.extend(cluster.members.iter().filter_map(check_member));
+    let unexplained = cluster.members.iter().filter(|it| !cluster.is_stalled(it.id));
+    findings.extend(unexplained.filter_map(check_member));
     findings.extend(slowest_link(cluster));
     findings.extend(voters(&cluster.members));
     findings.extend(clocks(&cluster.masters));
@@ -48,6 +49,12 @@ fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
         }
         Err(reason) => {
             let message = format!("{} does not answer: {reason}", master.address);
+            let is_here = |it: &&Member| it.advertise.as_ref() == Some(&master.address);
+            if cluster.members.iter().find(is_here).is_some_and(|it| it.answering == Some(true)) {
+                let advice = "it runs and replicates, so check its log, the firewall and its limit \
+                              of open files; `holdfast init renew` renews its TLS files";
+                return vec![problem(message, advice)];
+            }
             let mut steps = vec![manual(
                 "start it, or remove the cause of this error; `holdfast init renew` renews its \
                  TLS files",
@@ -94,12 +101,18 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
                      addresses";
         let recover = "only if a majority is permanently lost, stop all masters and continue from \
                        the most current one with `holdfast recover --work-dir DIR --dry-run`";
-        let steps = vec![manual(start), manual(recover).giving_up_data(true)];
+        let steps = if cluster.masters.iter().all(|it| it.response.is_ok())
+            && cluster.servers().any(|it| cluster.is_stalled(it.id))
+        {
+            vec![manual("end the stalls, and the cluster recovers by itself"), manual(start)]
+        } else {
+            vec![manual(start), manual(recover).giving_up_data(true)]
+        };
         let (kind, message) = (Kind::NoLeader, "there is no leader".to_owned());
         return Some(Finding::new(Severity::Problem, kind, Subject::Masters, message, steps));
     };
-    let other =
-        cluster.servers().find(|it| it.leader.as_ref().is_none_or(|it| it.id != leader.id))?;
+    let mut unexplained = cluster.servers().filter(|it| !cluster.is_stalled(it.id));
+    let other = unexplained.find(|it| it.leader.as_ref().is_none_or(|it| it.id != leader.id))?;
     let message = format!("master {} does not follow master {}", other.id, leader.id);
     let advice = "an election takes under a second: retry, then check the network between them \
          and the master's log";
@@ -275,10 +288,23 @@ mod tests {
             ["init replace m1 NEW_HOST", "holdfast recover"]
                 .map(|command| all(cluster).iter().any(|it| it.steps.to_string().contains(command)))
         };
+        assert_eq!(advised(&cluster), [false, false], "it still replicates");
+        cluster.members[0].answering = Some(false);
         assert_eq!(advised(&cluster), [true, false]);
         cluster.masters[2].response = Err("refused".to_owned());
         with(&mut cluster, "leader", Value::Null);
         assert_eq!(advised(&cluster), [false, true]);
+    }
+
+    #[test]
+    fn a_stall_gets_no_advice_for_a_lost_master() {
+        let mut cluster = healthy();
+        with(&mut cluster, "leader", Value::Null);
+        cluster.members[1].answering = Some(false);
+        cluster.fitness.entry(2).or_default().stall = Some(schema::MasterStall::default());
+        assert!(all(&cluster).is_empty());
+        cluster.is_leader_silent = true;
+        assert!(!all(&cluster)[0].steps.to_string().contains("holdfast recover"));
     }
 
     #[test]

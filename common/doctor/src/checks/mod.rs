@@ -1,6 +1,7 @@
 //! The checks: pure functions from a survey to findings.
 //!
 //! - `masters.rs`: consensus, and the masters' disks, clocks and versions
+//! - `progress.rs`: stalled masters, and a leader that does not commit
 //! - `fitness.rs`: whether each master could lead
 //! - `certificates.rs`: the certificates of masters and agents
 //! - `secrets.rs`: the masters' keys for secrets
@@ -20,6 +21,7 @@ mod drills;
 mod fitness;
 pub(crate) mod frameworks;
 mod masters;
+mod progress;
 mod secrets;
 mod services;
 mod settings;
@@ -37,7 +39,8 @@ const NAMED_MAX: usize = 5;
 /// Runs all checks at the Unix time `now`. The most urgent findings come first.
 #[must_use]
 pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
-    let mut findings = masters::all(survey);
+    let mut findings = progress::all(survey);
+    findings.extend(masters::all(survey));
     findings.extend(certificates::all(survey, now));
     findings.extend(fitness::all(survey));
     findings.extend(secrets::all(survey));

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use axum::response::Response;
 use edge::media::Media;
-use raft::{Member, MemberChange, MembershipError, Role};
+use raft::{Member, MemberChange, MembershipError, Role, Stage};
 use resources::types::id::MasterId;
 use schema::{
-    AddMember, FitnessCause, FitnessFault, MemberId, MemberRole, ReplaceMember, TransferLeader,
+    AddMember, FitnessCause, FitnessFault, MasterStall, MemberId, MemberRole, ReplaceMember,
+    TransferLeader, build,
 };
 use serde::de::DeserializeOwned;
+use tokio::time::timeout;
 
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -32,6 +34,8 @@ use crate::state::command::{CommandKind, level};
 /// How long a caller waits for a change, which continues after the timeout. A replacement may take
 /// 20 seconds to catch up.
 const WAIT_MAX: Duration = Duration::from_secs(25);
+/// Long enough for a stage that holds the test commit to count as stalled.
+const COMMIT_WAIT_MAX: Duration = Duration::from_millis(2_500);
 
 fn entry(member: Member, leader: Option<MasterId>) -> schema::Member {
     schema::Member {
@@ -67,8 +71,21 @@ pub(crate) fn entries(app: &App) -> Vec<schema::Member> {
 
 /// Responds with the fitness of the members as this master sees it.
 pub(crate) async fn fitness(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    let (node, mut commits) = (app.handle.node(), None);
+    let is_leading = matches!(*node.leadership().borrow(), raft::Leadership::Leading { .. });
+    if request.flag("commit")? && is_leading {
+        commits = Some(timeout(COMMIT_WAIT_MAX, Box::pin(node.test_commit())).await == Ok(true));
+    }
     app.fitness.set_local(local_faults(app).await);
-    respond::json(request, &app.fitness.result())
+    let mut fitness = app.fitness.result();
+    let describe = |stage: Stage, time: Duration| {
+        let (cause, message) = (stage.name().to_owned(), stage.symptom().to_owned());
+        build!(MasterStall { cause, message, seconds: time.as_secs_f64() })
+    };
+    fitness.commits = commits;
+    fitness.stall = node.progress().stalls().first().map(|it| describe(it.stage, it.duration));
+    fitness.resignation = node.progress().last_resignation().map(|(it, age)| describe(it, age));
+    respond::json(request, &fitness)
 }
 
 pub(crate) async fn watch_fitness(app: Arc<App>) {
@@ -76,11 +93,20 @@ pub(crate) async fn watch_fitness(app: Arc<App>) {
     app.fitness.run(tls, app.config.forwards_to_leader, || local_faults(&app)).await;
 }
 
-/// Tests this master's key, disk and certificates.
+/// Tests this master's key, disk, progress and certificates.
 async fn local_faults(app: &App) -> Vec<FitnessFault> {
     let mut faults = Vec::from_iter(app.secret_keys().await.fault());
     let status = super::agents::own_status(app);
     faults.extend(status.storage_faults());
+    // Released clients know a closed set of causes, so a stall takes the nearest one.
+    faults.extend(app.handle.node().progress().stalls().iter().filter_map(|stall| {
+        let cause = match stall.stage {
+            Stage::Apply | Stage::Loop | Stage::Port => FitnessCause::NoContact,
+            Stage::PublicPath | Stage::LargePackets => FitnessCause::PeerPath,
+            Stage::Log | Stage::Quorum | Stage::CatchUp => return None,
+        };
+        Some(FitnessFault::new(cause, stall.stage.symptom()))
+    }));
     for schema::Certificate { name, expires_at, uncertified_host } in app.certificates() {
         let message = match uncertified_host {
             _ if status.time > expires_at as f64 => format!("its {name} certificate has expired"),

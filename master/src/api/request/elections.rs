@@ -1,9 +1,11 @@
-//! `GET /api/v1/elections`. The causes are replicated, and each process measures its own gaps.
+//! `GET /api/v1/elections`. The causes are replicated. Each process measures its own gaps, and
+//! hears from a leader which stall made it give way.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use raft::Stage;
 use schema::{Election, build};
 
 use crate::leader::{Handle, Leadership};
@@ -19,8 +21,10 @@ impl Elections {
     pub(crate) fn list(&self, handle: &Handle) -> Vec<Election> {
         let mut all: BTreeMap<_, _> =
             self.0.lock().iter().map(|it| (it.term, it.clone())).collect();
-        let log = handle.node().read(|replica| replica.state().elections().clone());
-        for record in log.recent() {
+        let progress = handle.node().progress();
+        let log = (!progress.is_stalled(Stage::Apply))
+            .then(|| handle.node().read(|replica| replica.state().elections().clone()));
+        for record in log.iter().flat_map(|log| log.recent()) {
             let (term, leader) = (record.term.0, record.leader.0);
             let time = Duration::from_nanos(record.at.as_nanos()).as_secs_f64();
             let election = all.entry(term).or_insert(build!(Election { term, leader, time }));
@@ -32,6 +36,12 @@ impl Elections {
                 ElectionCause::Drill => schema::ElectionCause::Drill,
                 ElectionCause::Unplanned => schema::ElectionCause::Unplanned,
             });
+        }
+        // A leader that gave way before its first commit has no election in the list.
+        let mut previous = 0;
+        for (term, election) in &mut all {
+            let stage = progress.last_stall_in(std::mem::replace(&mut previous, *term)..*term);
+            election.stall = stage.map(|stage| stage.name().to_owned());
         }
         all.into_values().rev().take(ELECTIONS_MAX).collect()
     }

@@ -9,6 +9,7 @@ use axum::response::Response;
 use futures::future;
 use http::header::ETAG;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use raft::Stage;
 use resources::types::id::{AgentId, OperationId};
 use schema::TransactionResponse;
 use tokio::time::Instant;
@@ -250,6 +251,8 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, RequestError>>>(
     request: &ApiRequest,
     execute: impl Fn() -> F,
 ) -> Result<T, ApiError> {
+    /// A new call would only queue behind those that these stages already hold.
+    const WRITE_STAGES: [Stage; 3] = [Stage::Apply, Stage::Loop, Stage::Quorum];
     let deadline = Instant::now() + LEADER_WAIT_MAX;
     let mut failed_term = None;
     let mut location = app.leader_watch.leader_location();
@@ -257,6 +260,9 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, RequestError>>>(
         let LeaderLocation::Local(term) = location else {
             return Err(app.not_leader_error(request));
         };
+        if let Some(stage) = app.handle.node().progress().stuck(&WRITE_STAGES) {
+            return Err(ApiError::Stalled(stage));
+        }
         match execute().await {
             Ok(done) => return Ok(done),
             Err(RequestError::Rejected(rejection)) => {

@@ -83,6 +83,7 @@ impl ApiError {
             | Self::NoLeader
             | Self::NotForwarded(_)
             | Self::Quarantined
+            | Self::Stalled(_)
             | Self::DiskFull
             | Self::Overloaded { .. }
             | Self::OutcomeUnknown { .. }

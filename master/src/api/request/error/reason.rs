@@ -21,7 +21,7 @@ impl ApiError {
             Self::Rejected(it) => {
                 of_rejection(&it.rejection).unwrap_or_else(|| of_status(self.status()))
             }
-            Self::Overloaded { .. } => Reason::Overloaded,
+            Self::Overloaded { .. } | Self::Stalled(_) => Reason::Overloaded,
             Self::NotSettled { .. } => Reason::WaitTimeout,
             Self::AgentFailed { .. } => Reason::AgentFailed,
             Self::Membership(MembershipError::InProgress) => Reason::Busy,

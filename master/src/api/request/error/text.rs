@@ -49,9 +49,7 @@ impl ApiError {
             }
             Self::Redirect { .. } => String::new(),
             Self::NoLeader => "No leader elected".to_owned(),
-            Self::NotForwarded(cause) => {
-                format!("Cannot forward the request to the leader {cause}")
-            }
+            Self::NotForwarded(why) => format!("Cannot forward the request to the leader {why}"),
             Self::NotAdvised => {
                 "Nothing was changed: this step is not advised, or no longer is".to_owned()
             }
@@ -63,6 +61,7 @@ impl ApiError {
                 "The state of this master differs from the majority's and is being rebuilt"
                     .to_owned()
             }
+            Self::Stalled(stage) => format!("This master is stalled: {}", stage.symptom()),
             Self::Overloaded { reason: what, .. } => format!("Overloaded: {what}"),
             Self::OutcomeUnknown { operation_id: None } => {
                 "The outcome of the call is unknown: it may or may not take effect".to_owned()
@@ -112,6 +111,7 @@ impl ApiError {
             Self::NotAdvised => "Run `holdfast doctor` for the current steps",
             Self::NoLeader => "Try again; the masters are electing a leader",
             Self::NotForwarded(_) => "Try again, or at another master; nothing was done",
+            Self::Stalled(_) => "Try again, and run `holdfast doctor`; nothing was done",
             Self::Quarantined => "Send the request to another master",
             Self::DiskFull => {
                 "Free space on the masters' disks; until then resources can only be freed"

@@ -18,6 +18,7 @@ use axum::response::Response;
 use edge::version;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use raft::Stage;
 
 use crate::api::app::App;
 use crate::api::render::offers::Offers;
@@ -44,17 +45,28 @@ pub(crate) fn health() -> Response {
     Response::new(Body::empty())
 }
 
-/// Returns 200 if this master knows a leader and has applied all entries it knows to be committed.
+/// Returns 200 if this master knows a leader, has caught up since its start, and is not stuck.
 /// One that forwards requests must also reach the leader.
 pub(crate) fn ready(app: &App) -> Result<Response, ApiError> {
-    let status = app.handle.status();
-    if app.leader_watch.leader_location() == LeaderLocation::Unknown {
-        return Err(ApiError::NoLeader);
+    // A leader with a faulty path still serves small calls, and no voter could do better.
+    let stages =
+        [Stage::Log, Stage::Apply, Stage::Loop, Stage::Port, Stage::Quorum, Stage::CatchUp];
+    let progress = app.handle.node().progress();
+    if let Some(stage) = progress.stuck(&stages) {
+        return Err(ApiError::Stalled(stage));
+    }
+    let cannot_forward = app.config.forwards_to_leader && progress.is_stalled(Stage::LargePackets);
+    match app.leader_watch.leader_location() {
+        LeaderLocation::Unknown => return Err(ApiError::NoLeader),
+        LeaderLocation::Remote(_) if cannot_forward => {
+            return Err(ApiError::Stalled(Stage::LargePackets));
+        }
+        LeaderLocation::Local(_) | LeaderLocation::Remote(_) => {}
     }
     if let Some(error) = app.fitness.forwarding_error() {
         return Err(ApiError::NotForwarded(error));
     }
-    if status.applied < status.committed {
+    if !app.handle.status().has_caught_up {
         return Err(ApiError::Overloaded {
             reason: "this master has not applied all committed entries yet",
             retry_after: std::time::Duration::from_secs(1),
@@ -115,6 +127,8 @@ async fn metric_inputs(app: &App, request: &ApiRequest) -> MetricInputs {
         ..MetricInputs::default()
     };
     (inputs.raft.commit_times, inputs.raft.snapshot_bytes) = app.handle.storage_stats();
+    inputs.raft.stalls = app.handle.node().progress().stalls();
+    inputs.raft.resignations = app.handle.node().progress().resignations();
     // A stale read does not block. If it fails, the other metrics are still reported.
     if let Ok(view) = app.handle.view(Consistency::Stale).await {
         if inputs.is_leader {
