@@ -135,6 +135,9 @@ pub(crate) enum LivenessScenario {
     SlowLinks { round_trip_ms: u64 },
 }
 
+/// The first seed of the liveness mode.
+pub(crate) const FIRST_DEGRADED_SEED: u64 = 500_000;
+
 /// The cluster size and fault schedule of one run.
 #[derive(Debug, Clone)]
 pub(crate) struct FaultProfile {
@@ -148,6 +151,8 @@ pub(crate) struct FaultProfile {
     pub(crate) faults: Vec<Fault>,
     pub(crate) trigger: Option<FaultTrigger>,
     pub(crate) scenario: Option<LivenessScenario>,
+    /// Whether the faults of a minority last, as in `world/degraded.rs`.
+    pub(crate) is_degraded: bool,
     /// Whether some volume creations fail for lack of disk space.
     pub(crate) is_low_on_disk: bool,
     /// Set in the scenario of routine operations, which lasts until its operator is done.
@@ -198,10 +203,14 @@ impl FaultProfile {
             faults,
             trigger,
             scenario: None,
+            is_degraded: false,
             routine: None,
             is_low_on_disk: random.random_bool(0.5)
                 || matches!(trigger, Some(FaultTrigger::FailureReport)),
         };
+        if seed >= FIRST_DEGRADED_SEED {
+            return profile.degraded(&mut random);
+        }
         // Some faults last longer than a master keeps a request waiting for a quorum.
         if random.random_ratio(1, 16) {
             profile.faults.extend([Fault::FollowersPowerCut; 4]);
@@ -230,6 +239,19 @@ impl FaultProfile {
             profile.size.drillers = 2;
         }
         profile
+    }
+
+    fn degraded(self, random: &mut StdRng) -> Self {
+        let masters = if random.random_ratio(1, 4) { 5 } else { 3 };
+        let (agents, operators) = (self.size.agents.min(2), random.random_range(0..=1));
+        Self {
+            size: ClusterSize { masters, agents, operators, ..self.size },
+            duration: Duration::from_millis(random.random_range(0..8_000)),
+            faults: vec![Fault::MasterPowerCut, Fault::MasterKilled, Fault::LeadershipTransfer],
+            trigger: None,
+            is_degraded: true,
+            ..self
+        }
     }
 
     /// Returns whether the clients must wait before they start.
@@ -274,6 +296,7 @@ impl FaultProfile {
             ],
             trigger: None,
             scenario: None,
+            is_degraded: false,
             is_low_on_disk: random.random_ratio(1, 5),
             routine: Some(routine::Parameters {
                 members,

@@ -6,7 +6,8 @@
 //! seeds. `SIM_JOBS=2` runs two at a time, and `SIM_FIRST=5000` sets the first seed. A failing seed
 //! prints the command that replays it; add that seed to `corpus.txt`. `SIM_SERVICES=1` adds
 //! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too. Seeds from
-//! 1,000,000 on run the scenario of routine operations instead, with backups from 2,000,000 on,
+//! 500,000 on run the liveness mode, in which the faults of a minority of the masters last. From
+//! 1,000,000 on they run the scenario of routine operations, with backups from 2,000,000 on,
 //! with lost machines and disks from 4,000,000 on, and with a replicated database
 //! from 5,000,000 on.
 //!
@@ -100,6 +101,14 @@ fn database() {
     let runs = seeds::run([10, 36, 38].map(|it| routine::FIRST_DATABASE_SEED + it), 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_DATABASE);
+}
+
+/// Runs a few seeds of the liveness mode, in which leaders give way for each kind of stall.
+#[test]
+fn liveness() {
+    let runs = seeds::run([1, 2, 11].map(|it| fault_profile::FIRST_DEGRADED_SEED + it), 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &world::degraded::REQUIRED);
 }
 
 /// Runs a seed in which drills pass, and one loses its runner.

@@ -145,7 +145,9 @@ impl Machine {
         if self.has_losses {
             config.agent_reregister_timeout = Duration::from_secs(4);
         }
-        match Box::pin(Master::start_in(config, world)).await {
+        let threads = self.threads.clone();
+        let wrap_loop = move |task| threads.schedule("leader", task);
+        match Box::pin(Master::start_in(config, world, wrap_loop)).await {
             Ok(master) => self.serve(Arc::new(master), network).await,
             // The power failed during startup.
             Err(_) if self.disk.is_off() => std::future::pending().await,

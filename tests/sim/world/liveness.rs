@@ -40,7 +40,7 @@ impl World {
         Ok(())
     }
 
-    fn run_for(&mut self, time: Duration) -> Result<(), Violation> {
+    pub(super) fn run_for(&mut self, time: Duration) -> Result<(), Violation> {
         let end = self.elapsed() + time;
         while self.elapsed() < end {
             self.tick()?;
@@ -55,13 +55,22 @@ impl World {
             node.read(|replica| Some(replica.state().agents().next()?.id.to_string()))
         });
         let (agent_id, masters) = (agent_id.expect("agents have registered"), self.shared.masters);
+        let probe = move || probe::run(masters, agent_id.clone());
+        self.run_probe(probe::DEADLINE, condition, probe)
+    }
+
+    /// Runs until a client has exited.
+    pub(super) fn run_probe<F: Future<Output = turmoil::Result> + 'static>(
+        &mut self,
+        limit: Duration,
+        condition: &str,
+        client: impl Fn() -> F + 'static,
+    ) -> Result<(), Violation> {
         let (machine, started) = (format!("probe{}", self.elapsed().as_millis()), self.elapsed());
-        self.sim.host(machine.as_str(), move || probe::run(masters, agent_id.clone()));
+        self.sim.host(machine.as_str(), client);
         while self.sim.is_host_running(machine.as_str()) {
             self.tick()?;
-            if self.elapsed() > started + probe::DEADLINE {
-                self.trace_status();
-                let limit = probe::DEADLINE;
+            if self.elapsed() > started + limit {
                 return Err(format!(
                     "a connected majority served no request for {limit:?} {condition}"
                 ));

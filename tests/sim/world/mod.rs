@@ -6,11 +6,13 @@
 //! - `triggered_faults.rs`: injects faults at specific moments
 //! - `late_acks.rs`, `delayed_acks.rs`: the late acknowledgement fault, and its network wrapper
 //! - `liveness.rs`: checks that the cluster serves under a degraded network
+//! - `degraded.rs`: the liveness mode, in which the faults of a minority last
 //! - `power.rs`: power cuts, kills and restarts
 //! - `restored.rs`: agents that start with an old disk copy
 //! - `members.rs`: replacement of a master
 //! - `routine.rs`: the loop of routine operations, and restores of the masters
 
+pub(crate) mod degraded;
 pub(crate) mod delayed_acks;
 mod faults;
 mod late_acks;
@@ -177,8 +179,13 @@ impl World {
     /// Runs the fault phase, heals all faults, and checks that the cluster recovers.
     pub(crate) fn run(&mut self) -> Result<(), Violation> {
         self.form_cluster()?;
-        let result =
-            if self.profile.routine.is_some() { self.run_routine() } else { self.run_faults() };
+        let result = if self.profile.routine.is_some() {
+            self.run_routine()
+        } else if self.profile.is_degraded {
+            self.run_degraded()
+        } else {
+            self.run_faults()
+        };
         result.inspect_err(|_| self.trace_status())?;
         self.check_final_state()
     }
@@ -437,8 +444,8 @@ fn agents(
 
 /// Builds the simulated clock and network for `seed`.
 fn simulator(seed: u64, profile: &FaultProfile) -> Sim<'static> {
-    // Routine operations take hundreds of milliseconds, so longer steps still interleave them.
-    let step_ms = if profile.routine.is_some() { 10 } else { 1 };
+    // Routine operations and stalls take hundreds of milliseconds, so longer steps suffice.
+    let step_ms = if profile.routine.is_some() || profile.is_degraded { 10 } else { 1 };
     turmoil::Builder::new()
         .rng_seed(seed)
         .simulation_duration(Duration::from_secs(3_600))
