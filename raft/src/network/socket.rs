@@ -1,10 +1,12 @@
 //! The accept loop, and peer sockets that close when the node stops and report a disconnect before
 //! HTTP/2 notices it.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,11 +17,32 @@ use tonic::transport::server::Connected;
 
 use super::CALL_TIMEOUT;
 use crate::adapter::env::{AcceptedConnection, BoxFuture, Listener, Socket};
-use crate::leadership::failover::{PeerConnection, PeerConnections};
+use crate::leadership::failover::{Incarnation, PeerConnection, PeerConnections};
 use crate::membership::peers::Members;
 
 /// Pause after a failed accept, so that a process without free descriptors does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The maximum number of connections on which no master has made a call yet.
+const STRANGERS_MAX: usize = 32;
+
+/// Those connections, oldest first, each with `Origin::is_claimed` and the token that closes it.
+#[derive(Default)]
+struct Strangers(VecDeque<(Weak<AtomicBool>, CancellationToken)>);
+
+impl Strangers {
+    /// Adds a connection. Beyond the limit it closes the oldest, so that a master still gets in.
+    async fn add(&mut self, origin: &Origin, close: CancellationToken) {
+        self.0.retain(|(it, _)| it.upgrade().is_some_and(|it| !it.load(Ordering::Relaxed)));
+        self.0.push_back((Arc::downgrade(&origin.is_claimed), close));
+        if self.0.len() > STRANGERS_MAX
+            && let Some((_, oldest)) = self.0.pop_front()
+        {
+            oldest.cancel();
+            // Let it release its descriptor before the next accept.
+            tokio::task::yield_now().await;
+        }
+    }
+}
 
 /// Accepts connections until the stream is dropped. Errors are logged and retried.
 pub(super) fn incoming(
@@ -29,13 +52,15 @@ pub(super) fn incoming(
     closing: CancellationToken,
 ) -> impl Stream<Item = Result<PeerSocket, Infallible>> {
     let known = move || members.seen_addresses();
-    let state = (listener, known, connections, closing);
-    stream::unfold(state, |(listener, known, connections, closing)| async move {
+    let state = (listener, known, connections, closing, Strangers::default());
+    stream::unfold(state, |(listener, known, connections, closing, mut strangers)| async move {
         loop {
             match listener.accept_known(&known).await {
                 Ok(accepted) => {
-                    let peer = PeerSocket::new(accepted, connections.accept(), closing.clone());
-                    return Some((Ok(peer), (listener, known, connections, closing)));
+                    let close = closing.child_token();
+                    let peer = PeerSocket::new(accepted, connections.accept(), close.clone());
+                    strangers.add(&peer.origin, close).await;
+                    return Some((Ok(peer), (listener, known, connections, closing, strangers)));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer connection");
@@ -52,6 +77,15 @@ pub(super) struct Origin {
     pub(super) connection: PeerConnection,
     /// Whether the caller is a known master.
     pub(super) is_known: bool,
+    is_claimed: Arc<AtomicBool>,
+}
+
+impl Origin {
+    /// Attributes the connection to a master's process, which exempts it from `STRANGERS_MAX`.
+    pub(super) fn claim(&self, process: Incarnation) {
+        self.is_claimed.store(true, Ordering::Relaxed);
+        self.connection.claim(process);
+    }
 }
 
 /// A connection from a peer. Its streams are long-lived, so it must be closed when the node stops.
@@ -77,7 +111,8 @@ impl PeerSocket {
                 let _ = tokio::time::timeout(CALL_TIMEOUT, closing.cancelled()).await;
             })
         };
-        Self { socket, origin: Origin { connection, is_known }, closing, is_closed: false }
+        let origin = Origin { connection, is_known, is_claimed: Arc::default() };
+        Self { socket, origin, closing, is_closed: false }
     }
 
     fn poll_closed(&mut self, context: &mut Context<'_>) -> bool {
@@ -138,5 +173,25 @@ impl AsyncWrite for PeerSocket {
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_oldest_stranger_is_closed() {
+        let (mut strangers, mut open) = (Strangers::default(), Vec::new());
+        for _ in 0..STRANGERS_MAX + 2 {
+            let connection = Arc::<PeerConnections>::default().accept();
+            let origin = Origin { connection, is_known: true, is_claimed: Arc::default() };
+            let close = CancellationToken::new();
+            strangers.add(&origin, close.clone()).await;
+            open.push((origin, close));
+            open[0].0.claim(Incarnation { node: 1, boot: 1 });
+        }
+        let closed = (0..open.len()).filter(|index| open[*index].1.is_cancelled());
+        assert_eq!(closed.collect::<Vec<_>>(), [1]);
     }
 }
