@@ -2,6 +2,7 @@
 //!
 //! - `auth`: authentication and ACL-based authorization
 //! - `timeouts`, `keepalive`: limits on slow clients and dead connections
+//! - `capacity`: limits on the memory and descriptors of all clients together
 //! - `form`, `media`: query strings, form bodies and content negotiation
 //! - `libprocess`: the transport of libmesos' drivers
 //! - `encoding`: compressed request bodies
@@ -15,6 +16,7 @@
 
 pub mod address;
 pub mod auth;
+pub mod capacity;
 pub mod encoding;
 pub mod files;
 pub mod flag_value;

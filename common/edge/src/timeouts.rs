@@ -9,7 +9,7 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use axum::response::Response;
 use futures::{TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Version};
+use http::{HeaderMap, Version};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
@@ -32,6 +32,8 @@ const CHUNK_BYTES_MAX: usize = 64 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for the reply to a ping.
 const PING_TIME_MAX: Duration = Duration::from_secs(20);
+/// Exceeds a stream's window of 1 MiB, so that small calls pass an upload that waits for memory.
+const CONNECTION_WINDOW_BYTES: u32 = (1 << 20) + (128 << 10);
 
 /// Returns an HTTP/1.1 and HTTP/2 server builder with these timeouts. They apply only after
 /// protocol detection; [`SlowClientGuard`] covers the time before.
@@ -41,7 +43,7 @@ pub fn server() -> auto::Builder<TokioExecutor> {
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
     let mut http2 = builder.http2();
     http2.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
-    http2.keep_alive_timeout(PING_TIME_MAX);
+    http2.keep_alive_timeout(PING_TIME_MAX).initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     builder
 }
 
@@ -71,10 +73,9 @@ impl SlowClientGuard {
     /// limits.
     #[must_use]
     pub fn watch(&self, response: Response, version: Version) -> Response {
-        let is_grpc = |media: &HeaderValue| media.as_bytes().starts_with(b"application/grpc");
         if version != Version::HTTP_2
             || response.body().size_hint().exact().is_some()
-            || response.headers().get(CONTENT_TYPE).is_some_and(is_grpc)
+            || is_grpc(response.headers())
         {
             return response;
         }
@@ -99,6 +100,10 @@ impl SlowClientGuard {
             }
         }
     }
+}
+
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Splits a body into chunks and timestamps each. hyper polls for the next chunk only after flow

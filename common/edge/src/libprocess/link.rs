@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::capacity::Slot;
 use crate::keepalive;
 
 /// Timeout for connecting.
@@ -27,6 +28,7 @@ pub struct Link {
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
     /// Discards the responses, and ends with the connection.
     reader: JoinSet<io::Result<u64>>,
+    _slot: Slot,
 }
 
 impl Link {
@@ -35,6 +37,7 @@ impl Link {
     /// # Errors
     /// Fails if the address is unreachable or has no valid certificate.
     pub async fn open(sender: &str, address: SocketAddr, tls: Option<&Tls>) -> io::Result<Self> {
+        let slot = Slot::open().await?;
         let socket = timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await??;
         socket.set_nodelay(true)?;
         keepalive::enable(&socket)?;
@@ -42,14 +45,14 @@ impl Link {
             Some(tls) => Box::pin(tls.connect(socket, &address.ip().to_string())).await?,
             None => Stream::from(socket),
         };
-        Ok(Self::new(sender, stream))
+        Ok(Self { _slot: slot, ..Self::new(sender, stream) })
     }
 
     fn new(sender: &str, stream: impl AsyncRead + AsyncWrite + Send + Sync + 'static) -> Self {
         let (mut responses, writer) = tokio::io::split(stream);
         let mut reader = JoinSet::new();
         reader.spawn(async move { tokio::io::copy(&mut responses, &mut tokio::io::sink()).await });
-        Self { sender: sender.to_owned(), writer: Box::new(writer), reader }
+        Self { sender: sender.to_owned(), writer: Box::new(writer), reader, _slot: Slot::default() }
     }
 
     /// Sends a message.

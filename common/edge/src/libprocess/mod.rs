@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use axum::response::{IntoResponse as _, Response};
 use http::header::USER_AGENT;
 use http::{Method, Request, StatusCode};
@@ -23,6 +23,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 pub use self::link::Link;
+use crate::capacity::SMALL_BYTES_MAX;
 use crate::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 
 /// Maximum size of a message, as for a v1 call.
@@ -104,7 +105,7 @@ pub fn configure(server: &mut auto::Builder<TokioExecutor>) {
 pub async fn read(request: Request<Body>, prefixes: &[&str]) -> Result<(Pid, Message), Refusal> {
     let sender = String::from_utf8_lossy(sender(&request).unwrap_or_default()).parse::<Pid>();
     let (head, body) = request.into_parts();
-    let body = timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX))
+    let body = timeout(BODY_TIME_MAX, to_bytes(body, BODY_BYTES_MAX))
         .await
         .map_err(|_| Refusal::new(StatusCode::BAD_REQUEST, BODY_TIMEOUT_MESSAGE))?
         .map_err(|_| {
@@ -160,7 +161,12 @@ pub async fn refuse_unencrypted(
     let service = service_fn(move |request: Request<Incoming>| {
         let sender = sender.clone();
         async move {
-            let _ = sender.try_send(read(request.map(Body::new), prefixes).await);
+            // This connection is outside the memory budget.
+            let (head, body) = request.into_parts();
+            if let Ok(body) = to_bytes(Body::new(body), SMALL_BYTES_MAX).await {
+                let _ =
+                    sender.try_send(read(Request::from_parts(head, body.into()), prefixes).await);
+            }
             Ok::<_, Infallible>(respond(source, Err(Refusal::forbidden(TLS_REQUIRED))))
         }
     });
