@@ -295,6 +295,7 @@ pub(crate) fn snapshot(
 pub(crate) fn prometheus(uptime: Duration, progress: &Progress, view: Option<&View>) -> String {
     let mut samples = samples(uptime, progress, view);
     samples.extend(view.into_iter().flat_map(containers));
+    samples.extend(edge::capacity::samples());
     render(&samples)
 }
 

@@ -25,13 +25,12 @@ use resources::types::id::{AgentId, OperationId};
 use super::nested::{self, Caller};
 use super::{
     Server, access, current_view, method_not_allowed, plain, process, read_body, ready_driver,
-    recovering, render,
+    recovering, render, within_budget,
 };
 use crate::config::images::ImageConfig;
 use crate::core::event::CompletedOrder;
 use crate::driver::{View, agent_info};
 use crate::exec::image;
-use crate::metrics;
 
 /// Handles one request. It authenticates the client itself, since an executor's token is enough for
 /// the calls on nested containers, and reads the body itself, since one call is streamed.
@@ -50,9 +49,9 @@ pub(super) async fn serve(
     let viewer = Viewer::new(&server.access.authorizer, principal.as_ref());
     let caller = own_container.as_deref().map_or(Caller::Client(&viewer), Caller::Executor);
     if method == Method::POST && nested::is_streamed(headers) {
-        return nested::attach_input(server, caller, headers, body).await;
+        return nested::attach_input(server, caller, parts, body).await;
     }
-    let body = read_body(headers, body).await?;
+    let body = read_body(parts, body).await?;
     ready_driver(server).ok_or_else(recovering)?;
     if method != Method::POST {
         return Err(method_not_allowed(method).into());
@@ -62,8 +61,14 @@ pub(super) async fn serve(
         return nested::call(server, caller, parts, call).await;
     }
     refusal.map_or(Ok(()), Err)?;
-    let view = current_view(server).await.ok_or_else(recovering)?;
-    Ok(answer(parts, call, view, server, &viewer).await)
+    if call.r#type() == Type::GetMetrics {
+        return Ok(super::scrape::call(server, headers).await);
+    }
+    let render = || async {
+        let Some(view) = current_view(server).await else { return recovering() };
+        answer(parts, call.clone(), view, server, &viewer).await
+    };
+    Ok(within_budget(parts, render).await)
 }
 
 /// Handles a call that is not about nested containers.
@@ -92,8 +97,7 @@ async fn answer(
     if kind == Type::GetFlags && !viewer.can_view_flags() {
         return access::forbidden("view the flags");
     }
-    // Metrics are aggregates and are not filtered.
-    let view = if kind == Type::GetMetrics { view } else { access::filter_view(view, viewer) };
+    let view = access::filter_view(view, viewer);
     match respond(kind, &view, server) {
         Some(response) => encode(&response, media),
         None => {
@@ -155,13 +159,6 @@ pub(super) fn encode(response: &Response, media: Media) -> Answer {
     ([(CONTENT_TYPE, media.header())], body).into_response()
 }
 
-fn metrics_of(view: &View, server: &Server) -> response::GetMetrics {
-    let metric =
-        |(name, value): (String, serde_json::Value)| v1::Metric { name, value: value.as_f64() };
-    let metrics = metrics::snapshot(server.uptime(), &server.progress, Some(view));
-    response::GetMetrics { metrics: metrics.into_iter().map(metric).collect() }
-}
-
 fn flags(server: &Server) -> Vec<v1::Flag> {
     let flag = |(name, value): (&String, &String)| v1::Flag {
         name: name.clone(),
@@ -182,10 +179,6 @@ fn respond(kind: Type, view: &View, server: &Server) -> Option<Response> {
         Type::GetVersion => Response {
             get_version: Some(response::GetVersion { version_info: version::version_info() }),
             ..of_type(response::Type::GetVersion)
-        },
-        Type::GetMetrics => Response {
-            get_metrics: Some(metrics_of(view, server)),
-            ..of_type(response::Type::GetMetrics)
         },
         Type::GetFlags => Response {
             get_flags: Some(response::GetFlags { flags: flags(server) }),

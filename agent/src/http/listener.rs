@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
+use edge::capacity::{self, Budget, Slot, Upload};
 use edge::timeouts::{HEAD_TIME_MAX, SlowClientGuard};
 use edge::{keepalive, libprocess, timeouts};
 use hyper::body::Incoming;
@@ -17,15 +18,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, timeout};
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::v0::Executors;
-use super::{Server, dispatch, route};
+use super::{Server, dispatch, is_piped, route};
 
 /// Time for open requests to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// Delay after a failed accept, for example when file descriptors run out.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The memory for all requests and responses in progress.
+const BUDGET_BYTES: usize = 240 << 20;
 /// Number of bytes peeked to classify a connection; enough for the longest executor API path.
 const PEEK_BYTES: usize = 48;
 
@@ -48,6 +49,7 @@ pub(crate) async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let graceful = GracefulShutdown::new();
+    let budget = Budget::new(BUDGET_BYTES);
     let mut connections = JoinSet::new();
     let executors = Executors::new(Arc::clone(&server), tls.clone());
     connections.spawn(Arc::clone(&executors).reconnect());
@@ -60,11 +62,12 @@ pub(crate) async fn serve(
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                capacity::accept_failed(&error).await;
                 continue;
             }
         };
+        let Ok(slot) = Slot::accept().await else { continue };
+        let capacity = budget.client(peer.ip(), slot);
         let (watcher, tls, server) = (graceful.watcher(), tls.clone(), Arc::clone(&server));
         let (mut stop, executors) = (stop.clone(), Arc::clone(&executors));
         connections.spawn(async move {
@@ -77,10 +80,11 @@ pub(crate) async fn serve(
             });
             let opened = tokio::select! {
                 opened = opening => opened,
+                () = capacity.slot.closed() => None,
                 _ = stop.wait_for(|is_stopped| *is_stopped) => None,
             };
             if let Some((stream, client)) = opened {
-                serve_connection(stream, client, peer, server, executors, watcher).await;
+                serve_connection(stream, client, capacity, peer, server, executors, watcher).await;
             }
         });
     }
@@ -124,25 +128,34 @@ impl Client {
 async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     client: Client,
+    capacity: Arc<capacity::Client>,
     peer: SocketAddr,
     server: Arc<Server>,
     executors: Arc<Executors>,
     watcher: Watcher,
 ) {
+    if client != Client::Other {
+        capacity.slot.begin_use();
+    }
+    let closed = capacity.slot.closed();
     let guard = SlowClientGuard::default();
     let request_guard = guard.clone();
     let service = service_fn(move |request: axum::http::Request<Incoming>| {
         request_guard.record_request();
         let (server, request_guard, version) =
             (Arc::clone(&server), request_guard.clone(), request.version());
-        let executors = Arc::clone(&executors);
+        let (executors, call) = (Arc::clone(&executors), capacity.call());
         async move {
+            let count = |body| Upload::Whole.count(&call, body);
             if libprocess::is_message(&request) {
-                return Ok(Box::pin(executors.handle(request.map(Body::new), peer)).await);
+                let response = Box::pin(executors.handle(request.map(count), peer)).await;
+                return Ok(call.finish(response));
             }
-            let mut request = request.map(Body::new);
+            let is_piped = is_piped(request.uri().path());
+            let mut request = if is_piped { request.map(Body::new) } else { request.map(count) };
             request.extensions_mut().insert(peer);
-            let response = dispatch(&server, request).await;
+            request.extensions_mut().insert(call.clone());
+            let response = call.finish(dispatch(&server, request).await);
             Ok::<_, Infallible>(request_guard.watch(response, version))
         }
     });
@@ -156,6 +169,7 @@ async fn serve_connection(
     let result = tokio::select! {
         result = watcher.watch(connection) => result,
         why = guard.timed_out() => Err(why.into()),
+        () = closed => Err("other clients need its descriptor or memory".into()),
     };
     if let Err(error) = result {
         debug!(%error, "connection ended");
@@ -177,7 +191,10 @@ mod tests {
         let client = Client::of(request.as_bytes());
         let (server, peer) = (Arc::new(server), SocketAddr::from(([127, 0, 0, 1], 1)));
         let (executors, watcher) = (Executors::new(Arc::clone(&server), None), graceful.watcher());
-        tokio::spawn(serve_connection(server_end, client, peer, server, executors, watcher));
+        let capacity = Budget::new(BUDGET_BYTES).client(peer.ip(), Slot::default());
+        tokio::spawn(serve_connection(
+            server_end, client, capacity, peer, server, executors, watcher,
+        ));
         let mut received = Vec::new();
         timeout(Duration::from_secs(3_600), client_end.read_to_end(&mut received))
             .await

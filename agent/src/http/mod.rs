@@ -10,6 +10,7 @@
 //! - `executor.rs`: the executor API
 //! - `v0/`: the adapter for libmesos' executor driver
 //! - `state.rs`, `frameworks.rs`: `/state`
+//! - `scrape.rs`: the metrics
 //! - `volumes/`: export and import of volumes
 //! - `containers.rs`: `/containers` and `/monitor/statistics`
 //! - `files.rs`, `task_log.rs`: `/files/*`
@@ -27,6 +28,7 @@ mod nested;
 mod probe;
 mod process;
 mod render;
+mod scrape;
 mod state;
 mod task_log;
 mod v0;
@@ -40,7 +42,8 @@ use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use edge::auth::{Revocation, Viewer};
-use edge::encoding::{self, InvalidEncoding};
+use edge::capacity::Call;
+use edge::encoding::InvalidEncoding;
 use edge::files::Endpoint;
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use edge::verbosity::Verbosity;
@@ -50,7 +53,8 @@ use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
 
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
-use axum::http::{HeaderMap, Method, StatusCode};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
 
 pub(crate) use self::listener::serve;
 use crate::config::Access;
@@ -58,7 +62,6 @@ use crate::config::images::ImageConfig;
 use crate::core::volume_locks::Activity;
 use crate::driver::{Handle, State, View};
 use crate::exec::nested::Containers;
-use crate::metrics;
 use crate::startup::progress::Progress;
 
 /// Maximum size of a request body.
@@ -140,17 +143,50 @@ async fn respond(server: &Server, request: Request) -> Response {
     if !access::may_read(path, &viewer) {
         return access::forbidden("access this endpoint");
     }
-    let body = match read_body(&parts.headers, body).await {
+    let body = match read_body(&parts, body).await {
         Ok(body) => body,
         Err(rejection) => return *rejection,
     };
+    if path == "/api/v1/executor" {
+        return v1_executor(server, &parts, &body).await;
+    }
+    if let ("/files/download" | "/files/log", Some(call)) = (path, Call::of(&parts.extensions))
+        && let Err(error) = call.hold_file().await
+    {
+        return (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], error.to_string())
+            .into_response();
+    }
+    within_budget(&parts, || endpoint(server, path, &parts, viewer)).await
+}
+
+/// Returns whether the request bodies of a path go to the disk as they arrive.
+fn is_piped(path: &str) -> bool {
+    path == volumes::IMPORT || path.starts_with(crate::transfer::PATH)
+}
+
+/// Renders a response, and again if it had to wait for memory. Only reads have such large ones.
+async fn within_budget<F: Future<Output = Response>>(
+    parts: &Parts,
+    render: impl Fn() -> F,
+) -> Response {
+    loop {
+        let response = render().await;
+        let Some(call) = Call::of(&parts.extensions) else { return response };
+        if let Some(outcome) = call.admit(response).await.transpose() {
+            return outcome.into_response();
+        }
+    }
+}
+
+/// Serves an endpoint that needs no request body.
+async fn endpoint(server: &Server, path: &str, parts: &Parts, viewer: Viewer<'_>) -> Response {
     let response = match path {
         "/health" if is_ready(server) => StatusCode::OK.into_response(),
         // Still 200, because the process is alive. The body shows where a slow recovery is.
         "/health" => plain(StatusCode::OK, server.progress.to_string()),
         "/version" => json_response(&json!(edge::version::version())),
         "/flags" => json_response(&json!({ "flags": server.flags })),
-        "/metrics" => prometheus_metrics(server).await,
+        "/metrics" => scrape::prometheus(server).await,
         "/metrics/snapshot" => metrics_snapshot(server, parts.uri.query()).await,
         "/state" => match current_view(server).await {
             Some(view) => json_response(&state::state(view, server, &viewer)),
@@ -176,8 +212,6 @@ async fn respond(server: &Server, request: Request) -> Response {
         "/files/download" => {
             files::serve_files(server, Endpoint::Download, &parts.uri, &viewer).await
         }
-        // Return without `jsonp` wrapping, which would buffer the endless stream.
-        "/api/v1/executor" => return v1_executor(server, &parts, &body).await,
         _ => StatusCode::NOT_FOUND.into_response(),
     };
     jsonp(parts.uri.query(), response).await
@@ -213,23 +247,7 @@ async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
     {
         return plain(StatusCode::BAD_REQUEST, format!("Invalid timeout '{timeout}': {error}"));
     }
-    let view = current_view(server).await;
-    json_response(&Value::Object(metrics::snapshot(
-        server.uptime(),
-        &server.progress,
-        view.as_ref(),
-    )))
-}
-
-/// Renders the metrics on a blocking thread, because they include the files of every cgroup.
-async fn prometheus_metrics(server: &Server) -> Response {
-    let (view, uptime) = (current_view(server).await, server.uptime());
-    let progress = Arc::clone(&server.progress);
-    let render = move || metrics::prometheus(uptime, &progress, view.as_ref());
-    match tokio::task::spawn_blocking(render).await {
-        Ok(text) => ([(CONTENT_TYPE, PROMETHEUS)], text).into_response(),
-        Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    }
+    scrape::snapshot(server).await
 }
 
 /// Renders container statistics on a blocking thread, because it scans `/proc`.
@@ -240,11 +258,7 @@ async fn render_containers(view: View, render: fn(&View) -> Value) -> Response {
     }
 }
 
-async fn v1_executor(
-    server: &Server,
-    parts: &axum::http::request::Parts,
-    body: &Bytes,
-) -> Response {
+async fn v1_executor(server: &Server, parts: &Parts, body: &Bytes) -> Response {
     match ready_driver(server) {
         None => recovering(),
         Some(_) if parts.method != Method::POST => method_not_allowed(&parts.method),
@@ -261,18 +275,19 @@ fn method_not_allowed(method: &Method) -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "POST")], text).into_response()
 }
 
-async fn read_body(headers: &HeaderMap, body: Body) -> Result<Bytes, Box<Response>> {
-    match timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
-        Ok(Ok(body)) => encoding::decode(headers, body, BODY_BYTES_MAX).map_err(|error| {
-            let status = match error {
-                InvalidEncoding::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
-                _ => StatusCode::BAD_REQUEST,
-            };
-            plain(status, error.to_string()).into()
-        }),
-        Ok(Err(_)) => Err(plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB").into()),
-        Err(_) => Err(api::bad_request(BODY_TIMEOUT_MESSAGE).into()),
-    }
+async fn read_body(parts: &Parts, body: Body) -> Result<Bytes, Box<Response>> {
+    let body = timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX))
+        .await
+        .map_err(|_| api::bad_request(BODY_TIMEOUT_MESSAGE))?
+        .map_err(|_| plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB"))?;
+    let body = Call::decompress(Call::of(&parts.extensions), &parts.headers, body, BODY_BYTES_MAX);
+    body.await.map_err(IntoResponse::into_response)?.map_err(|error| {
+        let status = match error {
+            InvalidEncoding::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        plain(status, error.to_string()).into()
+    })
 }
 
 /// Returns the longest known path that is a prefix of `path` in whole segments, as libprocess

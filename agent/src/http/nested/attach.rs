@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response as Answer};
 use edge::auth::Action;
+use edge::capacity;
 use edge::media::{self, Media};
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use futures::{Stream, StreamExt as _, stream};
@@ -165,7 +167,7 @@ impl Records {
 pub(in crate::http) async fn input(
     server: &Server,
     caller: Caller<'_>,
-    headers: &HeaderMap,
+    Parts { headers, extensions, .. }: &Parts,
     body: Body,
 ) -> Outcome {
     if !headers.contains_key(MESSAGE_CONTENT_TYPE) {
@@ -191,6 +193,10 @@ pub(in crate::http) async fn input(
         let text = "Multiple input connections are not allowed";
         return Err(plain(StatusCode::CONFLICT, text).into());
     };
+    // A container has one such stream, which may last as long as the container.
+    if let Some(call) = capacity::Call::of(extensions) {
+        call.release_body();
+    }
     let forward = async {
         while let Some(record) = records.next().await? {
             let missing = || invalid("Expecting 'process_io' after the first record");
