@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use edge::capacity::Budget;
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
 use resources::types::id::{OperationId, Principal, Term};
@@ -12,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::render::feed::Feed;
 use super::render::offers::Offers;
+use super::render::pacing::Pacing;
 use super::render::read_context::OwnedReadContext;
 use super::request::ApiRequest;
 use super::request::audit_buffer::AuditBuffer;
@@ -31,10 +33,15 @@ use crate::services::memory::Memory;
 use crate::services::status::ServiceCounts;
 use crate::state::desired::Catalog;
 
+/// The memory for all requests and responses in progress.
+const BUDGET_BYTES: usize = 640 << 20;
+
 /// The state shared by all request handlers.
 pub(crate) struct App {
     pub(super) handle: Handle,
     pub(super) config: Arc<Config>,
+    pub(super) budget: Arc<Budget>,
+    pub(super) pacing: Pacing,
     pub(super) leader_watch: LeaderWatch,
     pub(super) forwarder: Forwarder,
     pub(super) elections: Elections,
@@ -80,6 +87,8 @@ impl App {
             feed: Feed::new(handle.clone(), config.subscribers_max),
             handle,
             config,
+            budget: Budget::new(BUDGET_BYTES),
+            pacing: Pacing::new(),
             elections: Elections::default(),
             settled_term: Mutex::default(),
             counters: Counters::default(),
@@ -210,7 +219,10 @@ impl App {
                 LeaderLocation::Remote(_) | LeaderLocation::Unknown => None,
             };
             match read().await {
-                Ok(read) => return Ok(read),
+                Ok(read) => {
+                    self.pacing.wait(request).await;
+                    return Ok(read);
+                }
                 Err(ReadFailure::Quarantined) => return Err(ApiError::Quarantined),
                 Err(ReadFailure::NotLeader | ReadFailure::NoLeader) => {}
             }

@@ -54,6 +54,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::response::Response;
+use edge::capacity::Footprint;
 use http::HeaderName;
 use proto::convert::agent::TERM;
 use resources::types::id::Term;
@@ -116,6 +117,10 @@ fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
         response.headers_mut().entry(name).or_insert_with(|| term.0.into());
     }
     app.counters.count(response.status());
+    // A listener that is late because it serves writes is busy, and not stalled.
+    if response.status() == http::StatusCode::ACCEPTED {
+        app.handle.node().progress().beat(raft::Stage::Port);
+    }
     response
 }
 
@@ -123,12 +128,22 @@ fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
 async fn dispatch_or_forward(app: &App, request: &mut ApiRequest) -> Outcome {
     let mut attempts = forward::Attempts::default();
     loop {
-        let outcome = dispatch(app, request).await;
+        let outcome = match (dispatch(app, request).await, request.capacity()) {
+            (Ok(response), Some(call)) if request.is_read() && Footprint::is_large(&response) => {
+                app.pacing.record(request);
+                let Some(response) = call.admit(response).await? else { continue };
+                Ok(response)
+            }
+            (outcome, _) => outcome,
+        };
         let forwards =
             app.config.forwards_to_leader && matches!(outcome, Err(ApiError::Redirect { .. }));
         let Some(target) = forwards.then(|| forward::target(request)).flatten() else {
             return attempts.conclude(outcome);
         };
+        if app.handle.node().progress().is_stalled(raft::Stage::LargePackets) {
+            return attempts.conclude(Err(ApiError::Stalled(raft::Stage::LargePackets)));
+        }
         if target == Target::Own(Route::OperatorCall) {
             // The type tells reads and streams from writes. The leader refuses a malformed call.
             request.call = operator::decode(request).await.ok();

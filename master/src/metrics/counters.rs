@@ -88,6 +88,6 @@ impl Counters {
             let help = "Operations answered with 202.";
             count("master_operations_accepted_total", help, ("operation", kind), counter)
         });
-        responses.chain(errors).chain(accepted).collect()
+        responses.chain(errors).chain(accepted).chain(edge::capacity::samples()).collect()
     }
 }

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use crate::operator::events;
 use crate::scheduler::{EventStream, subscribe};
 use crate::support::calls::{form_body, reservation, reserved_cpus, send};
-use crate::support::{Agent, Cluster, client};
+use crate::support::{Agent, Cluster, client, until};
 
 const JSON: &str = "application/json";
 
@@ -64,6 +64,27 @@ impl RawConnection {
         assert!(record.is_ascii() && !record.contains('\n'), "{record}");
         serde_json::from_str(record).unwrap()
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_uploads_give_their_memory_to_a_large_call() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let (leader, mut stalled) = (cluster.leader().await, Vec::new());
+    let head = "POST /api/v1 HTTP/1.1\r\nContent-Type: application/json\r\n\
+                Content-Length: 8388608\r\nExpect: 100-continue\r\n\r\n";
+    for _ in 0..8 {
+        let mut raw = RawConnection(BufReader::new(TcpStream::connect(&leader).await.unwrap()));
+        raw.0.write_all(head.as_bytes()).await.unwrap();
+        assert!(raw.head().await.starts_with("http/1.1 100"));
+        stalled.push(Box::pin(async move { raw.0.read_u8().await }));
+    }
+    let body = json!({"type": "GET_HEALTH"}).to_string() + &" ".repeat(1 << 20);
+    until("the large call succeeds", async || {
+        let request = client().post(format!("http://{leader}/api/v1")).header("content-type", JSON);
+        send(request.body(body.clone())).await.status == 200
+    })
+    .await;
+    futures::future::select_all(stalled).await.0.expect_err("one is closed without a response");
 }
 
 /// Returns the SUBSCRIBE calls of both APIs, whose streams must have the same framing.

@@ -6,7 +6,6 @@ use std::sync::LazyLock;
 
 use axum::body::Body;
 use axum::response::Response;
-use hyper::body::Incoming;
 use tonic::service::Routes;
 use tonic_reflection::server::Builder;
 use tower::Service as _;
@@ -25,7 +24,7 @@ static SERVICES: LazyLock<Routes> = LazyLock::new(|| {
         .add_service(alpha.max_decoding_message_size(REQUEST_BYTES_MAX))
 });
 
-pub(crate) async fn call(request: http::Request<Incoming>) -> Result<Response, Infallible> {
+pub(crate) async fn call(request: http::Request<Body>) -> Result<Response, Infallible> {
     let mut services = Routes::clone(&SERVICES);
     Ok(services.call(request).await?.map(Body::new))
 }

@@ -63,6 +63,10 @@ pub(crate) async fn files(
     if endpoint == Endpoint::Debug {
         authorize_endpoint(app, request, "/files/debug")?;
     }
+    if let (Endpoint::Download, Some(call)) = (endpoint, request.capacity()) {
+        let (reason, retry_after) = ("too many files are open", std::time::Duration::from_secs(1));
+        call.hold_file().await.map_err(|_| ApiError::Overloaded { reason, retry_after })?;
+    }
     let (exposed, query) = (exposed_files(app, request), request.query()?.clone());
     match run_blocking(move || serve_query(&exposed, endpoint, &query)).await? {
         FileResponse::Value(value) => respond::json(request, &value),

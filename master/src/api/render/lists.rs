@@ -8,15 +8,13 @@ use resources::containers::trie::Trie;
 use resources::types::id::TaskId;
 
 use super::read_context::{OwnedReadContext, Reachability, ReadContext};
-use super::streamed_body::{Separator, StreamedBody};
+use super::streamed_body::{CHUNK_ELEMENTS, Separator, StreamedBody};
 use super::v1_messages::tasks::view;
 use crate::state::{Agent, Framework, Task};
 
-/// The maximum number of agents serialized together.
-const AGENTS_PER_PART: usize = 256;
 /// The maximum number of tasks in a run.
 const TASKS_PER_RUN: usize = 256;
-/// The cost of serializing an agent, in tasks.
+/// The cost of serializing an agent with few resources, in tasks.
 const AGENT_WEIGHT: usize = 4;
 /// Above this many agents, a separate thread costs less than scanning them inline.
 const MANY_AGENTS: usize = 500;
@@ -146,12 +144,16 @@ impl StreamedBody {
         separator: Separator,
         write: impl for<'p> Fn(&ReadContext<'p>, &'p Agent, &mut Vec<u8>) + Copy + Send + 'static,
     ) {
-        let all: Vec<_> = agents.cloned().collect();
-        let mut rest = all.into_iter();
-        for begin in (0..rest.len()).step_by(AGENTS_PER_PART) {
-            let chunk: Vec<_> = rest.by_ref().take(AGENTS_PER_PART).collect();
+        let (mut rest, mut count) = (agents.peekable(), 0);
+        while rest.peek().is_some() {
+            let (begin, mut chunk, mut weight) = (count, Vec::new(), 0);
+            while let Some(agent) = rest.next_if(|_| weight < CHUNK_ELEMENTS) {
+                weight += AGENT_WEIGHT.max(agent.total.entry_count());
+                chunk.push(Arc::clone(agent));
+            }
+            count += chunk.len();
             let source = Arc::clone(source);
-            self.part(AGENT_WEIGHT * chunk.len(), move |out| {
+            self.part(weight, move |out| {
                 let context = source.context();
                 for (index, agent) in (begin..).zip(&chunk) {
                     separator.write_before(index, out);

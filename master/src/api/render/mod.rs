@@ -7,6 +7,7 @@
 //! - `v1_state/`: the large v1 responses, streamed
 //! - `unversioned/`: the JSON objects of the unversioned endpoints
 //! - `streamed_body/`, `lists.rs`: parallel rendering of large bodies
+//! - `pacing.rs`: lets other tasks run between large reads
 //! - `respond.rs`: JSON and JSONP responses
 //! - `selection.rs`: filtering and pagination of lists
 //! - `feed/`: the encoded events that all subscribers share
@@ -17,6 +18,7 @@ pub(super) mod capabilities;
 pub(super) mod feed;
 pub(super) mod lists;
 pub(super) mod offers;
+pub(super) mod pacing;
 pub(super) mod read_context;
 pub(super) mod records;
 pub(super) mod respond;

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::response::Response;
 use edge::media::Media;
 use http::HeaderValue;
@@ -72,8 +72,7 @@ pub(crate) fn list(
             write_json(&entry, &mut text);
             count += 1;
             if text.len() >= LIST_PART_BYTES {
-                let part = Box::<[u8]>::from(&*text);
-                body.part(count, move |out| out.extend_from_slice(&part));
+                body.rendered(count, Bytes::copy_from_slice(&text));
                 text.clear();
                 count = 0;
             }

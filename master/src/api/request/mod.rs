@@ -34,7 +34,8 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
-use edge::encoding::{self, InvalidEncoding};
+use edge::capacity;
+use edge::encoding::InvalidEncoding;
 use edge::form::{self, InvalidForm};
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use http::header::{CONTENT_LENGTH, EXPECT};
@@ -148,6 +149,16 @@ impl ApiRequest {
         &self.head.headers
     }
 
+    /// Returns what the request holds of the memory budget. The fast path has no need for it.
+    pub(crate) fn capacity(&self) -> Option<&capacity::Call> {
+        capacity::Call::of(&self.head.extensions)
+    }
+
+    /// Returns whether the request is known to change nothing.
+    pub(crate) fn is_read(&self) -> bool {
+        self.head.method.is_safe() || self.call_type.is_some_and(call_kind::is_read)
+    }
+
     /// Returns the query parameters.
     pub(crate) fn query(&self) -> Result<&BTreeMap<String, String>, ApiError> {
         let read = || form::parse(self.head.uri.query().unwrap_or_default());
@@ -181,7 +192,9 @@ impl ApiRequest {
     /// Reads and decompresses the whole body, within the size and time limits.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, ApiError> {
         let body = self.raw_bytes().await?;
-        encoding::decode(self.headers(), body, BODY_BYTES_MAX).map_err(|error| match error {
+        let plain =
+            capacity::Call::decompress(self.capacity(), self.headers(), body, BODY_BYTES_MAX);
+        plain.await?.map_err(|error| match error {
             InvalidEncoding::TooLarge(_) => too_large(),
             other => ApiError::bad_request(other.to_string()),
         })
@@ -211,6 +224,8 @@ impl ApiRequest {
                 Ok(bytes)
             }
             Ok(Err(failure)) => {
+                let refusal = self.capacity().and_then(|call| call.check().err());
+                let failure = refusal.map_or(failure, ApiError::from);
                 self.body = BodyState::Failed(Mutex::new(body), Box::new(failure.clone()));
                 Err(failure)
             }
@@ -230,6 +245,9 @@ impl ApiRequest {
     pub(crate) async fn discard(mut self) {
         let (BodyState::Unread(body) | BodyState::Failed(body, _)) = &mut self.body else { return };
         let body = body.get_mut();
+        if let Some(call) = capacity::Call::of(&self.head.extensions) {
+            call.release_body();
+        }
         if self.head.headers.contains_key(EXPECT) {
             return;
         }

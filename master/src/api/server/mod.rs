@@ -23,10 +23,11 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
+use edge::capacity::{self, Slot, Upload};
 use edge::timeouts::{HEAD_TIME_MAX, SlowClientGuard};
 use edge::{keepalive, libprocess, timeouts};
 use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
+use futures::stream::{self, FuturesUnordered};
 use http::header::{CONNECTION, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Version};
 use hyper::body::Incoming;
@@ -37,6 +38,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use self::chunk_writer::ChunkWriter;
@@ -52,8 +54,8 @@ use crate::state::command::SourceAddr;
 const CLOSE_NOTICE_TIME: Duration = Duration::from_millis(100);
 /// How long requests in flight may take at shutdown.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
-/// The pause after a failed accept, for example when file descriptors run out.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// How often the accept loop tells Raft that the port works.
+const PULSE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The listen backlog. All agents connect at once after a failover. The kernel may cap it.
 const LISTEN_BACKLOG: u32 = 16_384;
@@ -154,31 +156,35 @@ async fn accept(
     let mut connections = JoinSet::new();
     let mut background = JoinSet::new();
     background.spawn(Arc::clone(&service.drivers).watch_leadership());
+    let pulse = service.app.handle.node().pulse(raft::Stage::Port);
+    let mut beats = interval(PULSE_INTERVAL);
+    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let is_failing = AtomicBool::new(false);
+    let mut incoming =
+        stream::repeat(()).then(|()| next_connection(&listener, &is_failing)).boxed();
     loop {
-        // All branches are cancel-safe.
+        // All branches are cancel-safe: the stream keeps an accepted socket.
         tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => {
-                    // An isolated master closes no socket, so new ones wait in the backlog.
-                    tls::silence::ended().await;
-                    let connection = Connection {
-                        tls: tls.clone(),
-                        service: service.clone(),
-                        runtimes: runtimes.clone(),
-                        address: peer,
-                        signals: signals.clone(),
-                    };
-                    connections.spawn(connection.serve(stream));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "a connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_BACKOFF).await;
-                }
+            biased;
+            () = signals.stop.cancelled() => break,
+            _ = beats.tick() => if !is_failing.load(Ordering::Relaxed) {
+                pulse.beat();
             },
             Some(_) = connections.join_next() => {}
-            () = signals.stop.cancelled() => break,
+            Some((stream, address, slot)) = incoming.next() => {
+                let connection = Connection {
+                    tls: tls.clone(),
+                    service: service.clone(),
+                    runtimes: runtimes.clone(),
+                    address,
+                    signals: signals.clone(),
+                    capacity: service.app.budget.client(address.ip(), slot),
+                };
+                connections.spawn(connection.serve_until_closed(stream));
+            }
         }
     }
+    drop((pulse, incoming));
     drop(listener);
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
@@ -188,6 +194,30 @@ async fn accept(
     service.drivers.stop();
 }
 
+/// Accepts connections until one gets a descriptor. `is_failing` is set while accepting fails.
+async fn next_connection(
+    listener: &TcpListener,
+    is_failing: &AtomicBool,
+) -> (TcpStream, SocketAddr, Slot) {
+    loop {
+        // A lasting failure recurs without a wait, so no beat falls between two attempts.
+        is_failing.store(false, Ordering::Relaxed);
+        match listener.accept().await {
+            Ok((stream, address)) => {
+                // An isolated master closes no socket, so new ones wait in the backlog.
+                tls::silence::ended().await;
+                if let Ok(slot) = Slot::accept().await {
+                    return (stream, address, slot);
+                }
+            }
+            Err(error) => {
+                is_failing.store(true, Ordering::Relaxed);
+                capacity::accept_failed(&error).await;
+            }
+        }
+    }
+}
+
 /// The context for serving one connection.
 struct Connection {
     tls: Option<Tls>,
@@ -195,9 +225,19 @@ struct Connection {
     runtimes: Runtimes,
     address: SocketAddr,
     signals: ShutdownSignals,
+    capacity: Arc<capacity::Client>,
 }
 
 impl Connection {
+    async fn serve_until_closed(self, stream: TcpStream) {
+        let closed = self.capacity.slot.closed();
+        tokio::select! {
+            biased;
+            () = closed => {}
+            () = self.serve(stream) => {}
+        }
+    }
+
     async fn serve(self, stream: TcpStream) {
         // Nagle's algorithm and delayed acknowledgements together cost 40 ms per response.
         if let Err(error) = stream.set_nodelay(true) {
@@ -232,7 +272,8 @@ impl Connection {
             },
             () = self.signals.stop.cancelled() => return,
         };
-        let place = if small_call::matches_prefix(&first[..length]) {
+        let place = if small_call::matches_prefix(&first[..length]) && self.service.has_fast_path()
+        {
             // Move the socket to the other runtime's reactor.
             let _entered = self.runtimes.leader.enter();
             stream = match stream.park().and_then(Parked::unpark) {
@@ -251,7 +292,12 @@ impl Connection {
             kind: self.service.identify(&stream),
             certified: stream.has_peer_certificate().then_some(ClientCertified { issued }),
             is_driver: libprocess::starts_message(&first[..length]),
+            capacity: self.capacity,
         };
+        if client.is_driver {
+            // A driver takes the end of an idle connection for the death of the master.
+            client.capacity.slot.begin_use();
+        }
         let placement = Placement::new(self.runtimes, place);
         let handler = Handler::new(self.service, client, self.signals, Arc::clone(&placement));
         placement.drive(Box::pin(serve(stream, handler))).await;
@@ -264,11 +310,23 @@ pub(crate) async fn serve_stream(
     service: Service,
     peer: SocketAddr,
 ) {
-    let client =
-        Client { address: peer, kind: Peer::Unverified, certified: None, is_driver: false };
+    let capacity = service.app.budget.client(peer.ip(), Slot::default());
+    let closed = capacity.slot.closed();
+    let client = Client {
+        capacity,
+        address: peer,
+        kind: Peer::Unverified,
+        certified: None,
+        is_driver: false,
+    };
     let runtimes = Runtimes { leader: Runtime::current(), general: Runtime::current() };
     let placement = Placement::new(runtimes, Place::General);
-    serve(stream, Handler::new(service, client, ShutdownSignals::default(), placement)).await;
+    let handler = Handler::new(service, client, ShutdownSignals::default(), placement);
+    tokio::select! {
+        biased;
+        () = closed => {}
+        () = serve(stream, handler) => {}
+    }
 }
 
 /// The other end of a connection.
@@ -278,6 +336,7 @@ struct Client {
     certified: Option<ClientCertified>,
     /// Whether its first request is a v0 message.
     is_driver: bool,
+    capacity: Arc<capacity::Client>,
 }
 
 /// Handles the requests of one connection.
@@ -315,19 +374,29 @@ impl Handler {
             request.extensions_mut().insert(certified.clone());
         }
         let is_head = version == Version::HTTP_2 && request.method() == Method::HEAD;
+        let call = client.capacity.call();
         let response = if fast_path::is_eligible(&request) {
             // The first bytes of HTTP/2 do not reveal a follower's connection for operations.
-            if client.kind != Peer::Client && forward::is_forwarded(request.headers()) {
+            if client.kind != Peer::Client
+                && forward::is_forwarded(request.headers())
+                && service.has_fast_path()
+            {
                 placement.advance(Place::Leader);
             }
-            service.handle_fast_path(request, source, placement).await
+            let request = request.map(|body| Upload::Whole.count(&call, body));
+            service.handle_fast_path(request, source, placement, &call).await
         } else if libprocess::is_message(&request) {
             let (drivers, address) = (Arc::clone(&service.drivers), client.address);
-            let job = async move { drivers.handle(request.map(Body::new), address).await };
-            return Ok(placement.run_general(Box::pin(job)).await);
+            let request = request.map(|body| Upload::Whole.count(&call, body));
+            let job = async move { drivers.handle(request, address).await };
+            return Ok(call.finish(placement.run_general(Box::pin(job)).await));
         } else {
+            request.extensions_mut().insert(call.clone());
+            let upload = service::upload(request.uri().path());
+            let request = request.map(|body| upload.count(&call, body));
             placement.run_general(Box::pin(service.clone().handle(request, source))).await?
         };
+        let response = call.finish(response);
         let response = if is_head { strip_body(response) } else { self.writer.divert(response) };
         Ok(self.signals.close_if_draining(self.guard.watch(response, version), version))
     }
@@ -339,6 +408,7 @@ impl Handler {
         tokio::select! {
             why = self.guard.timed_out() => Err(why),
             () = drivers.unused(address), if is_driver => Err("the driver has no session"),
+            () = self.service.app.handle.abandoned() => Err("the event loop has stalled"),
             () = self.signals.stop.cancelled() => Ok(()),
         }
     }

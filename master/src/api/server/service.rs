@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
+use edge::capacity::{Call, Upload};
 use proto::holdfast::agent::name_service_server::NameServiceServer;
 use proto::holdfast::agent::principal_service_server::PrincipalServiceServer;
 use proto::holdfast::agent::record_service_server::RecordServiceServer;
@@ -43,7 +44,7 @@ const SECRETS_REQUEST_BYTES_MAX: usize = 4 << 10;
 /// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Service {
-    app: Arc<App>,
+    pub(super) app: Arc<App>,
     agents: Arc<AgentGrpcService>,
     names: NameServiceServer<NameGrpcService>,
     pub(super) drivers: Arc<Drivers>,
@@ -113,6 +114,11 @@ impl Service {
         Arc::clone(&self.app.snapshots)
     }
 
+    /// Returns whether connections may move to the leader's runtime.
+    pub(super) fn has_fast_path(&self) -> bool {
+        !self.app.handle.is_loop_stalled()
+    }
+
     /// Tells other masters from clients by the certificate of a connection.
     pub(super) fn identify(&self, stream: &tls::Stream) -> Peer {
         if !self.app.config.identities.requires_agent_certs {
@@ -133,16 +139,16 @@ impl Service {
     /// Handles a request from the client at `source`.
     pub(crate) async fn handle(
         mut self,
-        request: http::Request<hyper::body::Incoming>,
+        request: http::Request<Body>,
         source: SourceAddr,
     ) -> Result<Response, Infallible> {
         if edge::auth::cross_site::is_refused(&request) {
-            let request = ApiRequest::new(request.map(Body::new), source);
+            let request = ApiRequest::new(request, source);
             return Ok(Box::pin(web::refuse(&self.app, request)).await);
         }
         let path = request.uri().path();
         if let Some(ui) = self.ui.as_ref().filter(|_| web::is_ui_path(path)) {
-            return Ok(ui(request.map(Body::new), web::local_api(self.app, source)).await);
+            return Ok(ui(request, web::local_api(self.app, source)).await);
         }
         if is_service_path::<NameServiceServer<NameGrpcService>>(path) {
             let mut request = request;
@@ -167,9 +173,7 @@ impl Service {
         }
         let is_operator_call = is_service_path::<OperatorServiceServer<OperatorGrpcService>>(path);
         if !is_operator_call && !is_service_path::<AgentGrpcService>(path) {
-            return Ok(
-                handle_request(&self.app, ApiRequest::new(request.map(Body::new), source)).await
-            );
+            return Ok(handle_request(&self.app, ApiRequest::new(request, source)).await);
         }
         let mut request = request;
         request.extensions_mut().insert(source);
@@ -184,13 +188,15 @@ impl Service {
     /// Handles a request whose head qualifies for the fast path. Only a mutating call runs here.
     pub(super) async fn handle_fast_path(
         &self,
-        request: http::Request<hyper::body::Incoming>,
+        request: http::Request<Body>,
         source: SourceAddr,
         placement: &Placement,
+        capacity: &Call,
     ) -> Response {
         // Rare futures are boxed to keep this one small.
-        let mut request = ApiRequest::new(request.map(Body::new), source);
+        let mut request = ApiRequest::new(request, source);
         if !fast_path::decode_mutating(&mut request).await {
+            request.head.extensions.insert(capacity.clone());
             let app = Arc::clone(&self.app);
             let job = async move { handle_request(&app, request).await };
             return placement.run_general(Box::pin(job)).await;
@@ -209,6 +215,17 @@ impl Service {
         }
         // This master does not lead, so it redirects or forwards the call.
         Box::pin(handle_request(&self.app, request)).await
+    }
+}
+
+/// Returns how the handler of a path reads its body.
+pub(super) fn upload(path: &str) -> Upload {
+    if is_service_path::<AgentGrpcService>(path) {
+        Upload::Agent
+    } else if path.starts_with("/holdfast.") || path.starts_with(reflection::PATH_PREFIX) {
+        Upload::Grpc
+    } else {
+        Upload::Whole
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use edge::capacity::{self, Slot};
 use edge::keepalive;
 use futures::{SinkExt, StreamExt};
 use proto::zk::{Call, Connect, Reply, Request};
@@ -37,8 +38,6 @@ const REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// How long a master without a leader keeps its clients. Disconnecting makes them try another
 /// master, which may know one.
 const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(2);
-/// The pause after a failed accept, for example when file descriptors run out.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The supported four-letter commands and their responses. They replace the first frame.
 const FOUR_LETTER_COMMANDS: [(&[u8; 4], &[u8]); 2] = [(b"ruok", b"imok"), (b"isro", b"rw")];
@@ -72,7 +71,8 @@ async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: C
     let (sender, leader) = watch::channel(None);
     let mut tasks = JoinSet::new();
     tasks.spawn(leader_info::publish(handle.clone(), sender));
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    // Sessions are never idle, and must leave descriptors for the API.
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX.min(capacity::connections_max() / 4)));
     loop {
         // All branches are cancel-safe.
         tokio::select! {
@@ -82,18 +82,16 @@ async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: C
                         tracing::debug!(%peer, "zk:// connection limit reached");
                         continue;
                     };
+                    let Ok(slot) = Slot::open().await else { continue };
                     let (tls, handle, leader) = (tls.clone(), handle.clone(), leader.clone());
                     tasks.spawn(async move {
                         if let Err(error) = serve(stream, peer, tls, &handle, leader).await {
                             tracing::debug!(%peer, %error, "a connection for zk:// ended");
                         }
-                        drop(permit);
+                        drop((permit, slot));
                     });
                 }
-                Err(error) => {
-                    tracing::warn!(%error, "a connection for zk:// could not be accepted");
-                    tokio::time::sleep(ACCEPT_BACKOFF).await;
-                }
+                Err(error) => capacity::accept_failed(&error).await,
             },
             Some(_) = tasks.join_next() => {}
             () = stop.cancelled() => break,

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 use proto::convert::agent::{ACCEPTS_HEARTBEATS, ACCEPTS_USAGE, MASTER_HOSTNAME, TERM};
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
@@ -89,14 +89,14 @@ impl AgentGrpcService {
     }
 
     /// Handles a call to the service.
-    pub(crate) async fn handle_request(&self, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn handle_request(&self, request: Request<Body>) -> Response<Body> {
         match request.uri().path() {
             SESSION_PATH => self.session(request).await.unwrap_or_else(Status::into_http),
             _ => Status::unimplemented("").into_http(),
         }
     }
 
-    async fn session(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+    async fn session(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let token = SessionToken::of(request.headers(), &self.tokens);
         let (head, body) = request.into_parts();
         let source = source(&head.extensions);
@@ -163,7 +163,7 @@ impl AgentGrpcService {
 
 /// The inbound half of an agent's stream.
 struct Reader {
-    body: Incoming,
+    body: Body,
     inbound: Inbound,
     principal: Option<Principal>,
     certified: Option<ClientCertified>,

@@ -7,9 +7,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::body::Body;
+use edge::capacity;
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt as _, Stream, StreamExt as _, future};
 use http::Request;
+use prost::Message as _;
 use proto::holdfast::operator::answer::Outcome as Answered;
 use proto::holdfast::operator::call::What;
 use proto::holdfast::operator::operator_service_server::{OperatorService, OperatorServiceServer};
@@ -82,7 +84,8 @@ impl OperatorService for OperatorGrpcService {
         }
         let caller = Caller::new(principal.as_ref(), &source);
         let (answers, responses) = mpsc::channel(RESPONSES_BUFFERED_MAX);
-        let serving = serve(Arc::clone(&self.app), caller, request.into_inner(), answers);
+        let capacity = capacity::Call::of(request.extensions()).cloned();
+        let serving = serve(Arc::clone(&self.app), caller, capacity, request.into_inner(), answers);
         // The response stream drives `serve`, so it stops with the connection and pauses while the
         // client does not read.
         let serving = stream::once(serving).filter_map(|()| future::ready(None));
@@ -119,6 +122,7 @@ type ResponseSender = mpsc::Sender<Result<ExecuteResponse, Status>>;
 async fn serve(
     app: Arc<App>,
     caller: Caller,
+    capacity: Option<capacity::Call>,
     mut inbound: Streaming<ExecuteRequest>,
     answers: ResponseSender,
 ) {
@@ -146,15 +150,21 @@ async fn serve(
                             "a message has at most {CALLS_MAX} calls, found {}", calls.len()
                         ))));
                     }
-                    Ok(Some(ExecuteRequest { calls })) => {
-                        let execute = |call| execute_call(&app, &caller, call);
-                        in_flight.extend(calls.into_iter().map(execute));
+                    Ok(Some(message)) => {
+                        let bytes = message.encoded_len();
+                        let lease = Arc::new(capacity.as_ref().map(|it| it.count_decoded(bytes)));
+                        in_flight.extend(message.calls.into_iter().map(|call| {
+                            let lease = Arc::clone(&lease);
+                            execute_call(&app, &caller, call).inspect(move |_| drop(lease))
+                        }));
                     }
                     Ok(None) => end = Some(None),
                     Err(status) => {
                         tracing::debug!(%status, "operator stream failed");
                         // A client that is still there learns why, e.g. which limit it exceeded.
-                        end = Some(Some(status));
+                        let refusal = capacity.as_ref().and_then(|it| it.check().err());
+                        let refusal = refusal.map(|it| Status::unavailable(it.to_string()));
+                        end = Some(refusal.or(Some(status)));
                     }
                 }
             }

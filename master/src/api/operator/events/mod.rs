@@ -150,7 +150,7 @@ async fn open(
         StartAt::State(media) => {
             let source =
                 Arc::new(app.owned_context(request, view, Offers::fetch(&app.handle).await));
-            v1_state::subscribed(&source, media, &subscribed).record().await
+            v1_state::subscribed(&source, media, &subscribed).record(request.capacity()).await?
         }
         StartAt::After(_) | StartAt::Now => encoding.encode(subscribed, None),
     };

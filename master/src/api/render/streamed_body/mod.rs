@@ -7,9 +7,11 @@ mod pool;
 
 use std::convert::identity;
 use std::sync::Arc;
+use std::task::Context;
 
 use axum::body::{Body, Bytes};
 use axum::response::Response;
+use edge::capacity::{Call, Exhausted, Footprint};
 use futures::future::{self, Either};
 use futures::stream::{self, StreamExt as _};
 use http::HeaderValue;
@@ -19,10 +21,12 @@ use tokio::task::JoinError;
 use self::pool::RenderPool;
 
 /// The number of elements that fills a chunk.
-const CHUNK_ELEMENTS: usize = 1_024;
+pub(super) const CHUNK_ELEMENTS: usize = 1_024;
 /// The number of chunks rendered ahead of the socket. They keep the workers busy while the
 /// connection and the client wait for a CPU.
 const CHUNKS_AHEAD: usize = 8;
+/// A generous estimate of an element's rendered size.
+const ELEMENT_BYTES: usize = 1 << 10;
 
 /// A closure that appends bytes to the body.
 type Part = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
@@ -62,6 +66,10 @@ pub(crate) struct StreamedBody {
     /// The open chunk. `elements` is its size.
     open_chunk: Chunk,
     elements: usize,
+    /// The size of the largest completed section, in elements.
+    largest: usize,
+    /// The size of the parts that are rendered already.
+    text_bytes: usize,
 }
 
 /// The separator between list elements.
@@ -85,8 +93,13 @@ impl Separator {
 impl StreamedBody {
     /// Appends literal bytes.
     pub(crate) fn text(&mut self, text: impl Into<Bytes>) {
-        let text = text.into();
-        self.part(0, move |out| out.extend_from_slice(&text));
+        self.rendered(0, text.into());
+    }
+
+    /// Appends elements that are rendered already.
+    pub(super) fn rendered(&mut self, elements: usize, text: Bytes) {
+        self.text_bytes += text.len();
+        self.part(elements, move |out| out.extend_from_slice(&text));
     }
 
     /// Appends a part that is rendered later. `elements` estimates its cost.
@@ -104,6 +117,8 @@ impl StreamedBody {
 
     /// Appends a body that was built separately.
     pub(crate) fn append(&mut self, rest: Self) {
+        self.largest = self.largest.max(rest.largest);
+        self.text_bytes += rest.text_bytes;
         if !rest.closed.is_empty() {
             self.end_chunk();
             self.closed.extend(rest.closed);
@@ -114,12 +129,13 @@ impl StreamedBody {
     /// Appends a section that is expensive to build. Building starts when the response does.
     pub(crate) fn defer(&mut self, build: impl FnOnce() -> Self + Send + 'static) {
         self.end_chunk();
+        self.largest = self.largest.max(CHUNKS_AHEAD * CHUNK_ELEMENTS);
         self.closed.push(Section::Deferred(Box::new(build)));
     }
 
     fn end_chunk(&mut self) {
         self.closed.push(Section::Chunk(std::mem::take(&mut self.open_chunk)));
-        self.elements = 0;
+        self.largest = self.largest.max(std::mem::take(&mut self.elements));
     }
 
     /// Returns the approximate cost of the body, in elements.
@@ -127,26 +143,41 @@ impl StreamedBody {
         self.closed.len() * CHUNK_ELEMENTS + self.elements
     }
 
+    /// Estimates the memory for the largest section and up to `others` more.
+    fn footprint(&self, others: usize) -> Footprint {
+        let others = others.min(self.closed.len().saturating_sub(1));
+        let elements = self.largest + others * CHUNK_ELEMENTS + self.elements;
+        Footprint::new(self.text_bytes + elements * ELEMENT_BYTES)
+    }
+
     /// Builds the response. A small body is rendered immediately and gets a `Content-Length`.
     pub(crate) fn respond(self, content_type: HeaderValue) -> Response {
-        let body = if self.closed.is_empty() {
+        let mut response = Response::default();
+        *response.body_mut() = if self.closed.is_empty() {
             Body::from(self.into_bytes())
         } else {
-            let started: Vec<_> = self.sections().map(Section::start).collect();
-            let chunks = stream::iter(started).then(identity).flat_map(stream::iter);
+            response.extensions_mut().insert(self.footprint(CHUNKS_AHEAD));
+            // Nothing starts before the body is polled, because the response may have to wait.
+            let start =
+                move |_: &mut Context<'_>| self.sections().map(Section::start).collect::<Vec<_>>();
+            let started = stream::once(future::lazy(start)).flat_map(stream::iter);
+            let chunks = started.then(identity).flat_map(stream::iter);
             let pool = Arc::new(RenderPool::default());
             Body::from_stream(chunks.map(move |chunk| pool.submit(chunk)).buffered(CHUNKS_AHEAD))
         };
-        let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_TYPE, content_type);
         response
     }
 
     /// Renders the body as one RecordIO record, which needs its length up front.
-    pub(crate) async fn record(self) -> Bytes {
-        let is_small = self.closed.is_empty();
+    pub(crate) async fn record(self, call: Option<&Call>) -> Result<Bytes, Exhausted> {
+        let (is_small, footprint) = (self.closed.is_empty(), self.footprint(usize::MAX));
         let job = move || proto::recordio::frame(&self.into_bytes());
-        if is_small { job() } else { run_blocking(job).await }
+        let record = async move { if is_small { job() } else { run_blocking(job).await } };
+        match call {
+            Some(call) => call.render(footprint, record).await,
+            None => Ok(record.await),
+        }
     }
 
     /// Renders the whole body into one buffer.

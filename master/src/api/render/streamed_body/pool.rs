@@ -9,7 +9,7 @@ use std::thread::available_parallelism;
 
 use axum::body::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::Chunk;
 
@@ -22,9 +22,9 @@ const PADDING_BYTES: usize = 256;
 /// More threads would render faster than one connection can send.
 const THREADS_MAX: usize = 4;
 
-/// The number of threads per response.
-static THREADS: LazyLock<usize> =
-    LazyLock::new(|| available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX));
+static CPUS: LazyLock<usize> = LazyLock::new(|| available_parallelism().map_or(1, NonZero::get));
+/// The workers of all responses. More than one for each CPU would only take time from Raft.
+static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(*CPUS));
 
 /// The state shared by the workers of one response.
 #[derive(Default)]
@@ -50,17 +50,26 @@ impl RenderPool {
         let (done, rendered) = oneshot::channel();
         let mut work = self.work.lock();
         work.waiting.push_back((chunk, done));
-        if work.threads < *THREADS {
+        if work.threads < THREADS_MAX.min(*CPUS) {
             work.threads += 1;
             drop(work);
             let pool = Arc::clone(self);
-            tokio::task::spawn_blocking(move || pool.run());
+            tokio::spawn(async move {
+                let permit = WORKERS.acquire().await;
+                tokio::task::spawn_blocking(move || {
+                    pool.run();
+                    drop(permit);
+                });
+            });
         }
         rendered
     }
 
     fn run(self: Arc<Self>) {
         while let Some((chunk, done)) = self.next_job_or_exit() {
+            if done.is_closed() {
+                continue;
+            }
             let mut bytes =
                 self.spare_buffers.lock().pop().unwrap_or_else(|| Vec::with_capacity(CHUNK_BYTES));
             bytes.resize(PADDING_BYTES, 0);

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
+use edge::capacity::Exhausted;
 use http::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use proto::convert::InvalidWire;
@@ -84,6 +85,8 @@ pub(crate) enum ApiError {
     NotForwarded(String),
     /// This master's state differs from the majority's.
     Quarantined,
+    /// A stage of this master makes no progress.
+    Stalled(raft::Stage),
     /// The disks of the masters are full.
     DiskFull,
     Overloaded {
@@ -223,6 +226,7 @@ impl ApiError {
             Self::NoLeader
             | Self::NotForwarded(_)
             | Self::Quarantined
+            | Self::Stalled(_)
             | Self::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             Self::OutcomeUnknown { .. } | Self::NotSettled { .. } => StatusCode::GATEWAY_TIMEOUT,
@@ -260,6 +264,7 @@ impl ApiError {
             | Self::NoLeader
             | Self::NotForwarded(_)
             | Self::Quarantined
+            | Self::Stalled(_)
             | Self::DiskFull
             | Self::Overloaded { .. }
             | Self::Rejected(_)
@@ -294,7 +299,11 @@ impl ApiError {
                 put(LOCATION, location);
                 put(CONTENT_LENGTH, "0");
             }
-            Self::NoLeader | Self::NotForwarded(_) | Self::Quarantined | Self::DiskFull => {
+            Self::NoLeader
+            | Self::NotForwarded(_)
+            | Self::Quarantined
+            | Self::Stalled(_)
+            | Self::DiskFull => {
                 put(RETRY_AFTER, &whole_seconds(RETRY_DEFAULT));
             }
             Self::Overloaded { retry_after, .. } => put(RETRY_AFTER, &whole_seconds(*retry_after)),
@@ -361,6 +370,12 @@ impl From<ProposeFailure> for ApiError {
             }
             ProposeFailure::Unknown { operation_id } => Self::OutcomeUnknown { operation_id },
         }
+    }
+}
+
+impl From<Exhausted> for ApiError {
+    fn from(_: Exhausted) -> Self {
+        Self::Overloaded { reason: Exhausted::REASON, retry_after: RETRY_DEFAULT }
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::response::Response;
+use edge::capacity::{self, Slot};
 use futures::FutureExt as _;
 use futures::channel::oneshot;
 use futures::future::Shared;
@@ -42,6 +43,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const IDLE_TIME_MAX: Duration = Duration::from_secs(edge::timeouts::HEAD_TIME_MAX.as_secs() / 2);
 
 type Request = http::Request<Full<Bytes>>;
+type Permit = (OwnedSemaphorePermit, Slot);
 type Sender = http1::SendRequest<Full<Bytes>>;
 type SharedSender = http2::SendRequest<Full<Bytes>>;
 /// The outcome of opening a shared connection. Each call on it holds a reference.
@@ -76,7 +78,9 @@ pub(super) fn fits_shared(request: &Request) -> bool {
 
 impl Connections {
     pub(super) fn new(tls: Option<Tls>) -> Self {
-        let dialer = Dialer { tls, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
+        // Idle connections stay in the pool, and must leave descriptors for callers.
+        let limit = CONNECTIONS_MAX.min(capacity::connections_max() / 2);
+        let dialer = Dialer { tls, limit, permits: Arc::new(Semaphore::new(limit)) };
         Self { dialer, pool: Mutex::default(), shared: Mutex::default() }
     }
 
@@ -178,6 +182,7 @@ fn has_ended(opening: &Opening) -> bool {
 #[derive(Clone)]
 struct Dialer {
     tls: Option<Tls>,
+    limit: usize,
     permits: Arc<Semaphore>,
 }
 
@@ -202,11 +207,12 @@ impl Dialer {
         Ok(sender)
     }
 
-    async fn connect(&self, address: &str) -> io::Result<(TokioIo<Stream>, OwnedSemaphorePermit)> {
+    async fn connect(&self, address: &str) -> io::Result<(TokioIo<Stream>, Permit)> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
-            io::Error::other(format!("{CONNECTIONS_MAX} connections to it are open already"))
+            io::Error::other(format!("{} connections to it are open already", self.limit))
         })?;
         tls::connect::resolve(address).await?;
+        let permit = (permit, Slot::open().await?);
         let socket = timeout(CONNECT_TIMEOUT, tls::connect::tcp(address)).await??;
         edge::keepalive::enable(&socket)?;
         let stream = match &self.tls {

@@ -256,8 +256,7 @@ impl Forwarder {
         };
         let failed = |reason: &str| ApiError::NotForwarded(format!("{address}: {reason}"));
         let may_repeat = is_repeatable(target, request);
-        let is_write =
-            !request.head.method.is_safe() && !request.call_type.is_some_and(call_kind::is_read);
+        let is_write = !request.is_read();
         let leader = Leader {
             address: address.clone(),
             term,
