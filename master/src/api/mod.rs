@@ -129,7 +129,7 @@ async fn dispatch_or_forward(app: &App, request: &mut ApiRequest) -> Outcome {
     let mut attempts = forward::Attempts::default();
     loop {
         let outcome = match (dispatch(app, request).await, request.capacity()) {
-            (Ok(response), Some(call)) if request.is_read() && Footprint::is_large(&response) => {
+            (Ok(response), Some(call)) if must_wait_for_room(request, &response) => {
                 app.pacing.record(request);
                 let Some(response) = call.admit(response).await? else { continue };
                 Ok(response)
@@ -155,6 +155,11 @@ async fn dispatch_or_forward(app: &App, request: &mut ApiRequest) -> Outcome {
             return attempts.conclude(outcome);
         }
     }
+}
+
+/// Metrics never wait, because they must still arrive when the master is overloaded.
+fn must_wait_for_room(request: &ApiRequest, response: &Response) -> bool {
+    request.is_read() && Footprint::is_large(response) && request.head.uri.path() != "/metrics"
 }
 
 async fn dispatch(app: &App, request: &mut ApiRequest) -> Outcome {

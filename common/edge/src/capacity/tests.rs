@@ -65,6 +65,10 @@ async fn a_stalled_upload_delays_only_large_ones_until_it_is_closed() {
         let stalled = stall(&client(&budget), kind, LARGE).await;
         read(&call(), kind, message(5000)).now_or_never().unwrap().unwrap();
         read(&call(), other, message(LARGE)).now_or_never().unwrap().unwrap();
+        if kind == Upload::Agent {
+            assert_eq!(read(&call(), kind, message(LARGE)).await, None, "an agent gets more time");
+            tokio::time::advance(crate::timeouts::BODY_TIME_MAX).await;
+        }
         assert!(!stalled.is_finished());
         assert_eq!(read(&call(), kind, message(LARGE)).await, Some(message(LARGE)));
         assert!(stalled.is_finished(), "{kind:?}");

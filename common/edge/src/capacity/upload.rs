@@ -159,7 +159,9 @@ impl<B> Counted<B> {
             Room::None | Room::Large { .. } => {}
         }
         if self.largest > 0 && self.paused_at.is_none() {
-            let due = *self.paused_at.insert(Instant::now()) + self.patience;
+            // A busy leader may not read an agent's stream for a while, although data has arrived.
+            let patience = if self.kind == Upload::Agent { BODY_TIME_MAX } else { self.patience };
+            let due = *self.paused_at.insert(Instant::now()) + patience;
             self.with_lease(|lease| lease.set_due(Some(due)));
         }
     }

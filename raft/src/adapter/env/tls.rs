@@ -2,6 +2,7 @@
 //! clients, so they run on a separate runtime; established connections are then moved to the
 //! consensus runtime.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,14 +11,15 @@ use tls::{Parked, Stream, Tls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 
 use super::{AcceptedConnection, Addresses, BoxFuture, Listener, Network, Socket};
 
 /// Maximum number of established connections waiting for `accept`.
 const READY_MAX: usize = 64;
-/// Maximum number of concurrent handshakes. Further connections wait in the backlog.
-const HANDSHAKES_MAX: usize = 256;
+/// Maximum number of concurrent handshakes. A further one ends the oldest, so that silent clients
+/// neither keep a master out nor use up its descriptors.
+const HANDSHAKES_MAX: usize = 32;
 /// Pause after a failed accept, so that a process without free descriptors does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -96,13 +98,17 @@ async fn run_on<T: Send + 'static>(
 }
 
 async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Ready>) {
-    let mut handshakes = JoinSet::new();
+    let (mut handshakes, mut by_age) = (JoinSet::new(), VecDeque::<AbortHandle>::new());
     loop {
         // All branches are cancellation safe.
         tokio::select! {
-            accepted = listener.accept(), if handshakes.len() < HANDSHAKES_MAX => match accepted {
+            accepted = listener.accept(), if handshakes.len() <= HANDSHAKES_MAX => match accepted {
                 Ok((stream, peer)) => {
-                    handshakes.spawn(handshake(stream, peer, tls.clone(), ready.clone()));
+                    by_age.retain(|it| !it.is_finished());
+                    let task = handshake(stream, peer, tls.clone(), ready.clone());
+                    by_age.push_back(handshakes.spawn(task));
+                    let excess = by_age.len().saturating_sub(HANDSHAKES_MAX);
+                    by_age.drain(..excess).for_each(|oldest| oldest.abort());
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer connection");

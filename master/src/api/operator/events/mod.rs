@@ -148,9 +148,12 @@ async fn open(
     let subscribed = encode::subscribed(from, event_set);
     let first = match start {
         StartAt::State(media) => {
+            let agents = view.sessions.len();
             let source =
                 Arc::new(app.owned_context(request, view, Offers::fetch(&app.handle).await));
-            v1_state::subscribed(&source, media, &subscribed).record(request.capacity()).await?
+            v1_state::subscribed(&source, media, &subscribed)
+                .record(request.capacity(), agents)
+                .await?
         }
         StartAt::After(_) | StartAt::Now => encoding.encode(subscribed, None),
     };

@@ -169,9 +169,15 @@ impl StreamedBody {
         response
     }
 
-    /// Renders the body as one RecordIO record, which needs its length up front.
-    pub(crate) async fn record(self, call: Option<&Call>) -> Result<Bytes, Exhausted> {
-        let (is_small, footprint) = (self.closed.is_empty(), self.footprint(usize::MAX));
+    /// Renders the body as one RecordIO record, which needs its length up front. `elements` is a
+    /// lower bound of its size, which a deferred section does not reveal.
+    pub(crate) async fn record(
+        self,
+        call: Option<&Call>,
+        elements: usize,
+    ) -> Result<Bytes, Exhausted> {
+        let footprint = self.footprint(usize::MAX).max(Footprint::new(elements * ELEMENT_BYTES));
+        let is_small = self.closed.is_empty();
         let job = move || proto::recordio::frame(&self.into_bytes());
         let record = async move { if is_small { job() } else { run_blocking(job).await } };
         match call {
