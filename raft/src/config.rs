@@ -119,7 +119,7 @@ pub struct Limits {
     /// Committed entries that may wait to be applied before a follower accepts no more. It must be
     /// well below the 1,024 commands of openraft's queue, which blocks the core when it is full.
     pub apply_backlog: u64,
-    /// Time without progress after which `apply` counts as stalled, and any stage as stuck. A node
+    /// Time without progress after which a stage counts as stuck, even if it computes. A node
     /// whose `apply` or disk is stuck neither campaigns nor votes.
     pub apply_stall: Duration,
 }

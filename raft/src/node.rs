@@ -237,10 +237,9 @@ impl<M: Machine> Node<M> {
     /// is about to transfer leadership and its disk reserve covers the writes until then.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
-        let (id, timeout) = (self.inner.config.id.0, self.inner.config.election_timeout_max());
-        let is_full = |id: u64| self.inner.handshake.is_full(id);
-        self.inner.disk_reserve.is_full()
-            && !handover::has_successor_with_space(&self.inner.raft, id, timeout, is_full)
+        let Inner { raft, handshake, config, disk_reserve, .. } = &*self.inner;
+        disk_reserve.is_full()
+            && !handover::has_successor_with_space(raft, handshake, config.election_timeout_max())
     }
 
     /// Modifies this replica's state outside the log, as a memory fault would. For tests of

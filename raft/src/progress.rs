@@ -79,6 +79,15 @@ impl Stage {
         }
     }
 
+    /// Returns whether the stage needs only the CPU.
+    pub(crate) const fn is_thread(self) -> bool {
+        matches!(self, Self::Apply | Self::Loop | Self::Port)
+    }
+
+    pub(crate) const fn stops_replication(self) -> bool {
+        matches!(self, Self::Quorum | Self::LargePackets)
+    }
+
     const fn bit(self) -> u8 {
         1 << self as u8
     }

@@ -1,29 +1,97 @@
 //! Tells the leader when its public port can no longer be reached, which it cannot see itself.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft::{Leadership, Node};
 use tokio::time::{sleep, timeout};
 
 use crate::machine::Replica;
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The time between attempts at ports that were never reached.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
 /// Above the longest supported round trip. The kernel accepts, so the leader's load adds nothing.
 const TIMEOUT: Duration = Duration::from_millis(600);
 
+/// The outcomes of this master's probes. A firewall may keep the masters from each other's public
+/// ports while clients get through, so a failure alone proves nothing.
+#[derive(Default)]
+struct History {
+    reached: BTreeSet<String>,
+    /// The terms in which probes have failed since the last success, up to `TERMS_MAX` + 1.
+    failed_terms: BTreeSet<u64>,
+}
+
+/// If more leaders in a row are unreachable, the fault is not theirs.
+const TERMS_MAX: usize = 2;
+
+impl History {
+    /// Records a probe of the leader, and returns whether to report it.
+    fn record(&mut self, term: u64, address: &str, is_open: bool) -> bool {
+        if is_open {
+            self.reached.insert(address.to_owned());
+            self.failed_terms.clear();
+        } else if self.failed_terms.len() <= TERMS_MAX {
+            self.failed_terms.insert(term);
+        }
+        self.reached.contains(address) && (1..=TERMS_MAX).contains(&self.failed_terms.len())
+    }
+}
+
 /// Runs until it is dropped.
 pub(crate) async fn watch(node: Node<Replica>) {
-    // A firewall may keep the masters from each other's public ports, so only a change counts.
-    let mut reached_in = None;
+    let history = Mutex::default();
+    tokio::join!(probe_leader(&node, &history), survey(&node, &history));
+}
+
+async fn probe_leader(node: &Node<Replica>, history: &Mutex<History>) {
     loop {
         sleep(INTERVAL).await;
         let Leadership::Following { leader, term } = *node.leadership().borrow() else { continue };
         let Some(address) = node.peer_advertise(leader) else { continue };
-        if matches!(timeout(TIMEOUT, tls::connect::tcp(&address)).await, Ok(Ok(_))) {
-            reached_in = Some(term.0);
-            node.progress().report_unreachable(None);
-        } else {
-            node.progress().report_unreachable(reached_in);
+        let is_open = is_open(&address).await;
+        let is_lost = history.lock().record(term.0, &address, is_open);
+        node.progress().report_unreachable(is_lost.then_some(term.0));
+    }
+}
+
+/// Reaches each peer's port once, so that one that is blocked later counts when that peer leads.
+async fn survey(node: &Node<Replica>, history: &Mutex<History>) {
+    loop {
+        for address in node.status().peers.into_iter().filter_map(|peer| peer.advertise) {
+            let is_known = history.lock().reached.contains(&address);
+            if !is_known && is_open(&address).await {
+                history.lock().reached.insert(address);
+            }
+        }
+        sleep(SURVEY_INTERVAL).await;
+    }
+}
+
+async fn is_open(address: &str) -> bool {
+    matches!(timeout(TIMEOUT, tls::connect::tcp(address)).await, Ok(Ok(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_port_that_has_worked_is_reported_and_not_for_every_leader() {
+        let mut history = History::default();
+        for (term, address, is_open, expected) in [
+            (1, "a", false, false),
+            (1, "a", true, false),
+            (2, "b", true, false),
+            (2, "b", false, true),
+            (3, "a", false, true),
+            (4, "b", false, false),
+            (4, "b", true, false),
+            (4, "b", false, true),
+        ] {
+            assert_eq!(history.record(term, address, is_open), expected, "term {term}");
         }
     }
 }

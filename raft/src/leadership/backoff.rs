@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::LeaderContact;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::progress::Progress;
@@ -20,7 +19,6 @@ const DOUBLINGS_MAX: u32 = 4;
 pub(crate) struct Backoff<M: Machine> {
     pub(crate) id: u64,
     pub(crate) log: LogStore<M>,
-    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) progress: Arc<Progress>,
     /// The configured election timeout.
     pub(crate) timeout: Duration,
@@ -29,14 +27,14 @@ pub(crate) struct Backoff<M: Machine> {
 impl<M: Machine> Backoff<M> {
     pub(crate) fn allows_campaign(&self) -> bool {
         let votes = self.log.votes();
-        let since = votes.saved_at.max(self.leader_contact.last());
         !votes.is_saving
-            && since.is_none_or(|at| at.elapsed() >= self.wait())
+            && votes.saved_at.is_none_or(|at| at.elapsed() >= self.wait())
             && self.progress.down().is_none()
             && !self.progress.is_deferring.load(Relaxed)
     }
 
-    /// Returns the least time between a vote or a leader's message and the next election.
+    /// Returns the least time between a vote and the next election. A leader's messages do not
+    /// restart it, or one that cannot commit would keep its followers waiting forever.
     pub(crate) fn wait(&self) -> Duration {
         wait(self.log.votes().terms_without_commit, self.timeout, self.sync_time(), self.id)
     }

@@ -40,17 +40,18 @@ pub(crate) fn best_successor<M: Machine>(
 /// Returns whether another voter with free disk space can lead.
 pub(crate) fn has_successor_with_space<M: Machine>(
     raft: &Raft<M>,
-    own_id: u64,
+    handshake: &Handshake,
     timeout: Duration,
-    is_full: impl Fn(u64) -> bool,
 ) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
-    let mut others = metrics.membership_config.voter_ids().filter(|id| *id != own_id);
+    let mut others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
     match metrics.heartbeat.as_ref() {
         Some(last_acks) => others.any(|id| {
             let at = last_acks.get(&id).copied().flatten();
-            at.is_some_and(|at| at.elapsed() < timeout) && !is_full(id)
+            at.is_some_and(|at| at.elapsed() < timeout)
+                && !handshake.is_full(id)
+                && !handshake.is_degraded(id)
         }),
         // A follower cannot tell which peers respond, so it defers as long as there is a leader.
         None => metrics.current_leader.is_some(),

@@ -199,7 +199,7 @@ impl<M: Machine> Node<M> {
         let serving = parts.server(&config, &shared, failover.clone(), fatal, closing.clone());
         let (checker, repair) = parts.divergence_tasks(&config, &leadership);
         let removal_watcher = parts.removal_watcher(&config, environment, &leadership);
-        let (registry, backoff) = (parts.registry(), parts.backoff(&config, &shared));
+        let (registry, backoff) = (parts.registry(), parts.backoff(&config));
         let monitor = parts.monitor(&config, environment, &shared, &leadership);
         let maintenance = parts.maintenance(&config, environment, closing.clone());
         let quorum_loss = parts.quorum_loss(&config);
@@ -382,11 +382,10 @@ impl<M: Machine> Parts<M> {
         }
     }
 
-    fn backoff(&self, config: &NodeConfig, shared: &Shared) -> Backoff<M> {
+    fn backoff(&self, config: &NodeConfig) -> Backoff<M> {
         Backoff {
             id: config.id.0,
             log: self.log.clone(),
-            leader_contact: shared.leader_contact.clone(),
             progress: self.members.progress.clone(),
             timeout: config.election_timeout,
         }
@@ -404,7 +403,7 @@ impl<M: Machine> Parts<M> {
             trials: self.trials.clone(),
             leadership: leadership.clone(),
             leader_contact: shared.leader_contact.clone(),
-            backoff: self.backoff(config, shared),
+            backoff: self.backoff(config),
             disk_reserve: self.disk_reserve.clone(),
             executor: environment.executor.clone(),
             // A timeout that was lowered for a fast network makes the disk no faster.
@@ -458,7 +457,7 @@ impl<M: Machine> Parts<M> {
             log: self.log.clone(),
             connections: Arc::default(),
             leader_contact: shared.leader_contact.clone(),
-            backoff: self.backoff(config, shared),
+            backoff: self.backoff(config),
             digests: self.digests.clone(),
             prober: Prober::new(environment.network.clone(), self.handshake.clone()),
             counts: shared.counts.clone(),

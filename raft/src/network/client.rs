@@ -136,6 +136,17 @@ impl<M: Machine> Dialer<M> {
         peer.request_vote(request, CALL_TIMEOUT, true).await.is_ok_and(|it| it.vote_granted)
     }
 
+    /// Asks the successor of this leader to campaign without the last entries, for which openraft's
+    /// request makes it wait. Voters compare logs as always, so no committed entry can be lost.
+    pub(crate) async fn request_takeover(&self, term: u64, to: u64) {
+        let Ok(mut peer) = self.member(to, Lane::Control) else { return };
+        let vote = Vote::new_committed(term, self.shared.handshake.node());
+        let request = TransferLeaderRequest::new(vote, to, None);
+        if let Err(error) = peer.transfer_leader(request, RPCOption::new(CALL_TIMEOUT)).await {
+            tracing::debug!(to, %error, "the successor did not take over");
+        }
+    }
+
     fn connection(&self, target: u64, node: &Peer, lane: Lane) -> Connection<M> {
         let (shared, address) = (self.shared.clone(), node.addr.clone());
         Connection { shared, target, address, lane, heartbeats: Heartbeats::new() }

@@ -53,7 +53,7 @@ impl<M: Machine> Trials<M> {
     /// Returns whether `voter` could lead in place of this node, whose `stage` is stalled.
     pub(crate) async fn could_replace(&self, voter: u64, stage: Stage, budget: Duration) -> bool {
         // A leader that cannot replicate has the longest log, so it votes for nobody else.
-        let is_cut_off = matches!(stage, Stage::Quorum | Stage::LargePackets);
+        let is_cut_off = stage.stops_replication();
         let request = wire::TrialRequest {
             budget_millis: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
             as_leader: true,

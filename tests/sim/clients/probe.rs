@@ -64,7 +64,9 @@ async fn confirm(master: u64, agent: usize) -> Option<()> {
     resource["reservations"][0]["labels"] = json!({"labels": Vec::from_iter(labels)});
     let (id, body) = (agents[agent]["id"].as_str()?, json!({"resources": [resource]}));
     let call = operator_model::call(id, "RESERVE", body);
-    send_to_leader(master, &HttpRequest::post("/api/v1?wait=checkpointed", &call)).await.map(drop)
+    send_to_leader(master, &HttpRequest::post("/api/v1?wait=checkpointed&timeout=10s", &call))
+        .await
+        .map(drop)
 }
 
 /// Follows one redirect. It has no timeout of its own, because a master must end every call.

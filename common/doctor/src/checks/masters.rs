@@ -51,8 +51,9 @@ fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
             let message = format!("{} does not answer: {reason}", master.address);
             let is_here = |it: &&Member| it.advertise.as_ref() == Some(&master.address);
             if cluster.members.iter().find(is_here).is_some_and(|it| it.answering == Some(true)) {
-                let advice = "it runs and replicates, so check its log, the firewall and its limit \
-                              of open files; `holdfast init renew` renews its TLS files";
+                let advice = "it runs and replicates, so check its log, the firewall, packet loss \
+                              and its limit of open files; `holdfast init renew` renews its TLS \
+                              files";
                 return vec![problem(message, advice)];
             }
             let mut steps = vec![manual(
@@ -104,7 +105,7 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
         let steps = if cluster.masters.iter().all(|it| it.response.is_ok())
             && cluster.servers().any(|it| cluster.is_stalled(it.id))
         {
-            vec![manual("end the stalls, and the cluster recovers by itself"), manual(start)]
+            vec![manual("end the stalls, and the cluster recovers by itself")]
         } else {
             vec![manual(start), manual(recover).giving_up_data(true)]
         };

@@ -79,7 +79,7 @@ impl<M: Machine> Monitor<M> {
                         rule.record_resignation(stage);
                         handovers.spawn(self.resign(term.0, to, Some(stage)));
                     }
-                } else {
+                } else if !rule.is_starved() {
                     search = None;
                 }
             } else {
@@ -102,7 +102,7 @@ impl<M: Machine> Monitor<M> {
         let Trials { raft, state, handshake, .. } = &*self.trials;
         state.quarantine().is_active()
             || self.disk_reserve.is_full()
-                && has_successor_with_space(raft, self.id, self.timeout, |id| handshake.is_full(id))
+                && has_successor_with_space(raft, handshake, self.timeout)
     }
 
     fn publish(&self, rule: &Rule) {
@@ -115,12 +115,16 @@ impl<M: Machine> Monitor<M> {
         }
         progress.publish(&stalls, rule.delays());
         progress.is_degraded.store(rule.is_degraded(), Relaxed);
-        progress.is_deferring.store(rule.is_deferring(self.backoff.sync_time()), Relaxed);
+        // The others may be backing off too.
+        let slow_election = self.backoff.wait() * 3 / 2 + self.backoff.sync_time() * 4;
+        progress.is_deferring.store(rule.is_deferring(slow_election), Relaxed);
     }
 
     /// Returns the best voter that has passed a trial since the last sample, which has shown that
     /// the stall still lasts. Starts a trial of each voter that has none running.
     fn search(&self, search: &mut Search, stage: Stage, budget: Duration) -> Option<u64> {
+        // To replace a stalled thread, a successor needs no faster disk than this node's.
+        let budget = budget + self.backoff.sync_time() * if stage.is_thread() { 3 } else { 0 };
         let mut passed = BTreeSet::new();
         while let Some(Ok((voter, has_passed))) = search.running.try_join_next() {
             if has_passed {
@@ -163,10 +167,12 @@ impl<M: Machine> Monitor<M> {
         self.leader_contact.record_handover();
         let (trials, timeout) = (self.trials.clone(), self.timeout);
         async move {
-            // The transfer fails if the last entries do not reach the successor. It still ends the
-            // heartbeats and the leases, so the followers elect one of them.
+            // Even a failed transfer ends the heartbeats and the leases, so an election follows.
             let transfer = async {
                 if trials.raft.trigger().transfer_leader(to).await.is_ok() {
+                    if stall.is_some_and(Stage::stops_replication) {
+                        trials.dialer.request_takeover(term, to).await;
+                    }
                     sleep(timeout).await;
                     step_down(&trials.raft, term, to).await;
                 }

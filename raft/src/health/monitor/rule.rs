@@ -30,6 +30,8 @@ pub(super) struct Sample {
     pub(super) elapsed: Duration,
     pub(super) cpu: Duration,
     pub(super) has_leader: bool,
+    pub(super) applied: u64,
+    pub(super) uncommitted_bytes: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -48,6 +50,7 @@ pub(super) struct Rule {
     wait_limit: Duration,
     compute_limit: Duration,
     now: Duration,
+    last: Sample,
     timers: PerStage<Timer>,
     leader_seen_at: Duration,
     resignations: Vec<(Duration, Stage)>,
@@ -66,10 +69,11 @@ impl Rule {
             self.leader_seen_at = now;
         }
         self.resignations.retain(|(at, _)| now - *at < RESIGNATION_MEMORY);
-        let is_applying = sample.positions[Stage::Apply as usize].is_some();
+        let is_same_entry = std::mem::replace(&mut self.last, *sample).applied == sample.applied;
+        let is_applying = is_same_entry && sample.positions[Stage::Apply as usize].is_some();
         for (stage, timer) in Stage::ALL.into_iter().zip(&mut self.timers) {
             let position = sample.positions[stage as usize];
-            // These may be waiting for the state's lock, which `apply` holds.
+            // These may be waiting for the state's lock, which `apply` holds for a whole entry.
             let is_excused = is_applying && matches!(stage, Stage::Loop | Stage::Port);
             if position.is_none() || position != timer.position {
                 *timer = Timer { position, peak: timer.peak, ..Timer::default() };
@@ -93,9 +97,14 @@ impl Rule {
     fn limit(&self, stage: Stage) -> Duration {
         let Timer { delay, cpu, .. } = self.timers[stage as usize];
         match stage {
-            Stage::Apply | Stage::CatchUp => self.stuck_limit(stage),
-            Stage::Loop | Stage::Port if cpu > delay / BUSY_DIVISOR => self.stuck_limit(stage),
-            _ => self.wait_limit,
+            Stage::CatchUp => self.stuck_limit(stage),
+            _ if stage.is_thread() && cpu > delay / BUSY_DIVISOR => self.stuck_limit(stage),
+            // A successor would have to send the same bytes. They get the time for 1 MB/s.
+            Stage::Quorum => {
+                let sending = Duration::from_micros(self.last.uncommitted_bytes);
+                self.stuck_limit(stage).min(self.wait_limit + sending)
+            }
+            _ => self.stuck_limit(stage).min(self.wait_limit),
         }
     }
 
@@ -123,6 +132,12 @@ impl Rule {
         })
     }
 
+    /// Returns whether a thread has just been stalled. A starved one stalls again and again.
+    pub(super) fn is_starved(&self) -> bool {
+        let mut delays = Stage::ALL.into_iter().zip(self.delays());
+        delays.any(|(stage, delay)| stage.is_thread() && delay >= self.wait_limit)
+    }
+
     pub(super) fn record_resignation(&mut self, stage: Stage) {
         self.resignations.push((self.now, stage));
     }
@@ -133,10 +148,10 @@ impl Rule {
             || self.resignations.last().is_some_and(|(at, _)| self.now - *at < PROBATION)
     }
 
-    /// Returns whether the others still have time to elect one of them, if their votes take `sync`.
+    /// Returns whether the others still have time for an election, with `extra` for a slow one.
     /// A degraded node must campaign in the end, because it may have the only log that can win.
-    pub(super) fn is_deferring(&self, sync: Duration) -> bool {
-        self.is_degraded() && self.now - self.leader_seen_at < self.wait_limit * 4 / 3 + sync * 4
+    pub(super) fn is_deferring(&self, extra: Duration) -> bool {
+        self.is_degraded() && self.now - self.leader_seen_at < self.wait_limit * 4 / 3 + extra
     }
 }
 
@@ -172,7 +187,8 @@ mod tests {
             (&[Stage::Quorum, Stage::Log], Duration::ZERO, Some((15, Stage::Log))),
             (&[Stage::Loop], TICK / 20, Some((15, Stage::Loop))),
             (&[Stage::Loop], TICK / 2, Some((50, Stage::Loop))),
-            (&[Stage::Port, Stage::Loop, Stage::Apply], Duration::ZERO, Some((50, Stage::Apply))),
+            (&[Stage::Port, Stage::Loop, Stage::Apply], Duration::ZERO, Some((15, Stage::Apply))),
+            (&[Stage::Loop, Stage::Apply], TICK, Some((50, Stage::Apply))),
         ] {
             assert_eq!(verdict(&mut rule(), |_| Sample { cpu, ..waiting(stages) }), expected);
         }
@@ -182,6 +198,22 @@ mod tests {
     fn a_leader_that_always_has_work_and_makes_progress_stays() {
         let busy = |tick| Sample { positions: [Some(tick / 12); _], ..waiting(&[]) };
         assert_eq!(verdict(&mut rule(), busy), None);
+    }
+
+    #[test]
+    fn large_entries_get_more_time() {
+        let large = |_| Sample { uncommitted_bytes: 1_000_000, ..waiting(&[Stage::Quorum]) };
+        assert_eq!(verdict(&mut rule(), large), Some((25, Stage::Quorum)));
+    }
+
+    #[test]
+    fn a_stream_of_entries_hides_no_hung_loop() {
+        let busy = |applied| {
+            let mut sample = Sample { applied, ..waiting(&[Stage::Loop]) };
+            sample.positions[Stage::Apply as usize] = Some(applied);
+            sample
+        };
+        assert_eq!(verdict(&mut rule(), busy), Some((15, Stage::Loop)));
     }
 
     #[test]

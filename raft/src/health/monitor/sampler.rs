@@ -68,6 +68,8 @@ impl Sampler {
         let now = (Instant::now(), monitor.executor.cpu_time());
         let before = self.previous.replace(now).unwrap_or(now);
         let (elapsed, cpu) = (now.0 - before.0, now.1.saturating_sub(before.1));
-        Sample { positions, elapsed, cpu, has_leader }
+        let uncommitted_bytes =
+            if is_leading { trials.log.bytes_after(Some(committed)) } else { 0 };
+        Sample { positions, elapsed, cpu, has_leader, applied, uncommitted_bytes }
     }
 }

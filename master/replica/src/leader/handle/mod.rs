@@ -124,8 +124,12 @@ impl Handle {
         self.check_leading()?;
         let (reply, answer) = oneshot::channel();
         self.shared.backlog.push(call(reply));
-        // Only a call that the loop never took is dropped without an answer.
-        answer.await.map_err(|_| ProposeFailure::NoLeader)
+        tokio::select! {
+            biased;
+            // Only a call that the loop never took is dropped without an answer.
+            answer = answer => answer.map_err(|_| ProposeFailure::NoLeader),
+            () = self.loop_stuck() => Err(ProposeFailure::Unknown { operation_id: None }),
+        }
     }
 
     fn check_leading(&self) -> Result<(), ProposeFailure> {
@@ -152,12 +156,15 @@ impl Handle {
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(ProposeFailure::NoLeader),
         }
         // The loop answers every call that it received before it exits.
+        answer.await.map_err(|_| ProposeFailure::NoLeader)
+    }
+
+    /// Reads a list for a report, which must not hang with the loop. It is empty without an answer.
+    async fn list<T>(&self, message: fn(oneshot::Sender<Vec<T>>) -> Inbox) -> Vec<T> {
         tokio::select! {
             biased;
-            answer = answer => answer.map_err(|_| ProposeFailure::NoLeader),
-            () = self.loop_stalled() => {
-                Err(ProposeFailure::Overloaded { retry_after: RETRY_AFTER })
-            }
+            answer = self.send_to_leader(message) => answer.unwrap_or_default(),
+            () = self.loop_stalled() => Vec::new(),
         }
     }
 
@@ -192,17 +199,17 @@ impl Handle {
 
     /// Returns all outstanding offers, oldest first. A follower has none.
     pub async fn outstanding_offers(&self) -> Vec<Offer> {
-        self.send_to_leader(Inbox::AllOffers).await.unwrap_or_default()
+        self.list(Inbox::AllOffers).await
     }
 
     /// Returns the signs that frameworks are stuck. A follower has none.
     pub async fn stalls(&self) -> Vec<(FrameworkId, Stall)> {
-        self.send_to_leader(Inbox::Stalls).await.unwrap_or_default()
+        self.list(Inbox::Stalls).await
     }
 
     /// Returns the frameworks' responses to inverse offers. A follower has none.
     pub async fn inverse_offer_responses(&self) -> Vec<InverseOfferResponse> {
-        self.send_to_leader(Inbox::InverseOfferResponses).await.unwrap_or_default()
+        self.list(Inbox::InverseOfferResponses).await
     }
 
     /// Returns what a framework would be offered from these agents, or why it gets nothing.

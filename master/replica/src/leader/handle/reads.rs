@@ -91,7 +91,7 @@ impl Handle {
     async fn catch_up(&self, consistency: Consistency) -> Result<(), ReadFailure> {
         self.shared.node.check_not_quarantined().map_err(|_| ReadFailure::Quarantined)?;
         // The read would wait for the state's lock.
-        if self.shared.node.progress().is_stalled(Stage::Apply) {
+        if self.shared.node.progress().stuck(&[Stage::Apply]).is_some() {
             return Err(ReadFailure::NoLeader);
         }
         match consistency {

@@ -24,6 +24,17 @@ impl Handle {
         }
     }
 
+    /// Completes once the loop is too late to report a call's timeout itself. Every call waits for
+    /// this, so it checks seldom.
+    pub(super) async fn loop_stuck(&self) {
+        loop {
+            sleep(TICK * 10).await;
+            if self.node().progress().stuck(&STAGES).is_some() {
+                return;
+            }
+        }
+    }
+
     /// Completes when a term of this master ends during a stall. Its streams are then dead.
     pub async fn abandoned(&self) {
         self.shared.abandoned.notified().await;

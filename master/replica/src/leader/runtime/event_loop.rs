@@ -251,9 +251,9 @@ impl Leader {
     }
 
     fn on_tick(&mut self, events: &mut Vec<Event>) {
-        let since_ack = self.node.status().last_quorum_ack;
-        self.check_quorum(since_ack);
-        events.extend(self.waiters.sweep());
+        let status = self.node.status();
+        self.check_quorum(status.last_quorum_ack);
+        events.extend(self.waiters.sweep(status.commit_p99.unwrap_or_default()));
         self.core.counts.queues = QueueLengths {
             calls: self.backlog.len() + self.inbox.len(),
             agent_messages: self.agents_inbox.len(),

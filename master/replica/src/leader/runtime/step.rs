@@ -42,6 +42,8 @@ impl Leader {
             } else {
                 self.node.read(|replica| decide(replica.state()))
             };
+            // After a stall the state may have a successor's orders. They need its fence.
+            let fence = fence.filter(|it| it.term >= self.raft.borrow().term());
             for action in actions {
                 events.extend(self.execute(action, fence.as_ref()));
             }

@@ -174,8 +174,10 @@ impl Waiters {
     }
 
     /// Times out calls that waited too long for a quorum, and drops cancelled waits.
-    pub(crate) fn sweep(&mut self) -> Vec<Event> {
-        let is_late = |caller: &Caller| caller.is_proposed && caller.since.elapsed() > CALL_TIMEOUT;
+    pub(crate) fn sweep(&mut self, sync: Duration) -> Vec<Event> {
+        // A call waits for up to two batches before its own, so slow disks would fail every call.
+        let timeout = (sync * 4).clamp(CALL_TIMEOUT, CALL_TIMEOUT * 2);
+        let is_late = |caller: &Caller| caller.is_proposed && caller.since.elapsed() > timeout;
         let late: Vec<CallId> =
             self.calls.iter().filter(|(_, caller)| is_late(caller)).map(|(id, _)| *id).collect();
         for call_id in late {
@@ -184,7 +186,7 @@ impl Waiters {
             }
         }
         let is_late =
-            |asker: &SchedulerCaller| asker.is_proposed && asker.since.elapsed() > CALL_TIMEOUT;
+            |asker: &SchedulerCaller| asker.is_proposed && asker.since.elapsed() > timeout;
         for (_, asker) in self.scheduler_calls.extract_if(.., |_, asker| is_late(asker)) {
             asker.fail();
         }

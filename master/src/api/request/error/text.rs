@@ -165,7 +165,9 @@ const fn membership_hint(error: &MembershipError) -> &'static str {
         MembershipError::NotCaughtUp { .. } => {
             "Wait until its lag in holdfast server list is small, and try again"
         }
-        MembershipError::NotAnswering { .. } => "Start it, or check its network connectivity",
+        MembershipError::NotAnswering { .. } => {
+            "Start it, or find the cause with `holdfast doctor`"
+        }
         MembershipError::QuorumLost { .. } => {
             "Restore the unresponsive masters first, or remove or replace those that are lost"
         }
