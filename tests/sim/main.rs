@@ -114,7 +114,7 @@ fn liveness() {
 /// Runs a seed in which drills pass, and one loses its runner.
 #[test]
 fn drills() {
-    let runs = seeds::run([48], 1);
+    let runs = seeds::run([8], 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &["drills Passed", "drills Expired"]);
 }
