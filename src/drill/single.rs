@@ -111,6 +111,7 @@ fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Returns a drill's own command, unless it runs only with `drill run`.
+#[expect(clippy::too_many_lines, reason = "one arm for each drill")]
 fn process(drill: Drill) -> Option<Process> {
     let (name, about) = match drill {
         Drill::LeaderKill => (

@@ -125,6 +125,14 @@ pub(crate) enum FaultTrigger {
     Proposal,
 }
 
+/// The triggers that need no setup of their own.
+const TRIGGERS: [FaultTrigger; 4] = [
+    FaultTrigger::NewTerm,
+    FaultTrigger::VolumeRemoval,
+    FaultTrigger::FailureReport,
+    FaultTrigger::DualLeaders,
+];
+
 /// A network condition under which the cluster must keep serving. It is tested before other faults
 /// begin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,13 +183,7 @@ impl FaultProfile {
         faults.push(
             *[Fault::MasterPowerCut, Fault::MasterPowerCutInWrite].choose(&mut random).unwrap(),
         );
-        let triggers = [
-            FaultTrigger::NewTerm,
-            FaultTrigger::VolumeRemoval,
-            FaultTrigger::FailureReport,
-            FaultTrigger::DualLeaders,
-        ];
-        let trigger = triggers.choose(&mut random).copied().filter(|_| random.random_bool(0.5));
+        let trigger = TRIGGERS.choose(&mut random).copied().filter(|_| random.random_bool(0.5));
         if matches!(trigger, Some(FaultTrigger::DualLeaders)) {
             faults.extend([Fault::FalseLivenessProbes; 3]);
         }
