@@ -198,8 +198,8 @@ fn log_change(stage: Stage, is_stuck: bool) {
     let (cause, symptom) = (stage.name(), stage.symptom());
     if !is_stuck {
         tracing::info!(cause, "a stall of this master has ended");
-    } else if matches!(stage, Stage::Quorum | Stage::CatchUp) {
-        // Both are expected while other masters are down, or after this one was.
+    } else if matches!(stage, Stage::Quorum | Stage::CatchUp | Stage::Loop | Stage::Port) {
+        // These also occur under overload or around an outage, and then end by themselves.
         tracing::warn!(cause, "this master is stalled: {symptom}");
     } else {
         tracing::error!(cause, "this master is stalled: {symptom}");
