@@ -49,7 +49,7 @@ impl Footprint {
     }
 }
 
-/// How a response is counted.
+/// The method of counting a response.
 pub(super) enum Meter {
     /// gRPC streams have their own limits.
     Off,

@@ -111,7 +111,7 @@ pub struct Case {
     pub(super) target: Target,
 }
 
-/// What a case requires of writes while its fault lasts.
+/// The required outcome of writes while a fault lasts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writes {
     /// A majority can commit.
