@@ -548,6 +548,13 @@ pub struct Hello {
     /// In the request of Greet: makes it fill full-size packets.
     #[prost(bytes = "bytes", tag = "23")]
     pub padding: ::prost::bytes::Bytes,
+    /// The peer addresses at which the sender's configuration places it, at most two.
+    #[prost(string, repeated, tag = "24")]
+    pub peer_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In the response to Greet: the members that the sender has found at another address than the
+    /// membership's.
+    #[prost(message, repeated, tag = "25")]
+    pub moved: ::prost::alloc::vec::Vec<Member>,
 }
 impl ::prost::Name for Hello {
     const NAME: &'static str = "Hello";
@@ -661,6 +668,9 @@ pub struct Identity {
     /// Changes with each restore or recovery of the cluster; 0 before the first.
     #[prost(uint64, tag = "5")]
     pub lineage: u64,
+    /// The address that followed from the node's listener at its first start, to recognize an edit.
+    #[prost(string, tag = "6")]
+    pub first_address: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Identity {
     const NAME: &'static str = "Identity";
@@ -786,6 +796,22 @@ impl ::prost::Name for FetchRequest {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/holdfast.raft.FetchRequest".into()
+    }
+}
+/// At most 1 MiB that only the application reads.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Opaque {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub payload: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for Opaque {
+    const NAME: &'static str = "Opaque";
+    const PACKAGE: &'static str = "holdfast.raft";
+    fn full_name() -> ::prost::alloc::string::String {
+        "holdfast.raft.Opaque".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/holdfast.raft.Opaque".into()
     }
 }
 /// A command, encoded as in a batch.
@@ -1197,6 +1223,28 @@ pub mod raft_service_client {
                 .insert(GrpcMethod::new("holdfast.raft.RaftService", "Trial"));
             self.inner.unary(req, path, codec).await
         }
+        /// A call of the application, between current members only.
+        pub async fn member_call(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Opaque>,
+        ) -> std::result::Result<tonic::Response<super::Opaque>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/MemberCall",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "MemberCall"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1288,6 +1336,11 @@ pub mod raft_service_server {
             &self,
             request: tonic::Request<super::TrialRequest>,
         ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status>;
+        /// A call of the application, between current members only.
+        async fn member_call(
+            &self,
+            request: tonic::Request<super::Opaque>,
+        ) -> std::result::Result<tonic::Response<super::Opaque>, tonic::Status>;
     }
     /// Consensus between masters, on their peer listeners.
     #[derive(Debug)]
@@ -1885,6 +1938,49 @@ pub mod raft_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TrialSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/holdfast.raft.RaftService/MemberCall" => {
+                    #[allow(non_camel_case_types)]
+                    struct MemberCallSvc<T: RaftService>(pub Arc<T>);
+                    impl<T: RaftService> tonic::server::UnaryService<super::Opaque>
+                    for MemberCallSvc<T> {
+                        type Response = super::Opaque;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Opaque>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RaftService>::member_call(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MemberCallSvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

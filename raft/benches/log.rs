@@ -69,6 +69,7 @@ async fn start(dir: &Path) -> Node<LastValues> {
         id: MasterId(1),
         peers: BTreeMap::from([(MasterId(1), address)]),
         listen: "127.0.0.1:0".to_owned(),
+        addresses: raft::PeerAddresses::default(),
         work_dir: dir.to_owned(),
         advertise: String::new(),
         heartbeat: NodeConfig::HEARTBEAT,

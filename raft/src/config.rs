@@ -15,11 +15,12 @@ pub struct NodeConfig {
     pub id: MasterId,
     /// The initial members and their peer addresses (`host:port`). A single entry forms a one-node
     /// cluster; several form a cluster once all have reached each other. After the work directory
-    /// is initialised, the log defines the membership and this is only a sanity check: a list with
-    /// no member in common with the stored ones is rejected as another cluster.
+    /// is initialised, the log defines the membership, and this only helps to find moved members.
     pub peers: BTreeMap<MasterId, String>,
     /// Address to bind for peers.
     pub listen: String,
+    /// What lets the members find each other after a change of address.
+    pub addresses: PeerAddresses,
     /// Directory that holds the log and the snapshot.
     pub work_dir: PathBuf,
     /// Public address, sent to peers so that they can redirect clients here.
@@ -30,6 +31,15 @@ pub struct NodeConfig {
     pub election_timeout: Duration,
     /// Limits on queues, messages and snapshots.
     pub limits: Limits,
+}
+
+/// The peer addresses (`host:port`) that a configuration implies, beside [`NodeConfig::peers`].
+#[derive(Debug, Clone, Default)]
+pub struct PeerAddresses {
+    /// The address at which others reach [`NodeConfig::listen`].
+    pub own: Option<String>,
+    /// Addresses at which members may be.
+    pub seeds: Vec<String>,
 }
 
 impl NodeConfig {
@@ -159,6 +169,7 @@ mod tests {
             id: MasterId(1),
             peers: BTreeMap::from([(MasterId(1), "127.0.0.1:6050".to_owned())]),
             listen: "127.0.0.1:6050".to_owned(),
+            addresses: PeerAddresses::default(),
             work_dir: PathBuf::from("data"),
             advertise: "127.0.0.1:5050".to_owned(),
             heartbeat: NodeConfig::HEARTBEAT,

@@ -36,16 +36,6 @@ pub enum StartError {
         /// The node that was started.
         id: MasterId,
     },
-    /// The data directory belongs to another cluster.
-    #[error("{} belongs to another cluster: its members are {members}, not {peers}", dir.display())]
-    OtherCluster {
-        /// The data directory.
-        dir: PathBuf,
-        /// The members stored in the directory.
-        members: String,
-        /// The members given in the configuration.
-        peers: String,
-    },
     /// The target directory of a restore is not empty.
     #[error("{} already contains data: restore the backup into an empty directory", dir.display())]
     AlreadyInitialised {
@@ -66,7 +56,7 @@ pub enum StartError {
         /// The master that owns the directory.
         id: MasterId,
     },
-    /// An earlier run found that this master was removed, or that its disk was wiped.
+    /// This master was removed, its disk was wiped, or it runs elsewhere.
     #[error("{reason}. If that is a mistake, delete {} and start again", path.display())]
     MarkedRemoved {
         /// The reason recorded by that run.
@@ -265,6 +255,17 @@ pub enum FatalError {
         id: MasterId,
         /// The member that reported the removal.
         reported_by: MasterId,
+    },
+    /// Another process serves as this member.
+    #[error(
+        "master {id} already runs at {address}, so this work directory is an outdated copy; to \
+         move a master, stop it before you copy its directory"
+    )]
+    Duplicate {
+        /// This node.
+        id: MasterId,
+        /// The peer address of the other process.
+        address: String,
     },
     /// The consensus core stopped unexpectedly.
     #[error("consensus stopped: {0}")]

@@ -530,6 +530,7 @@ impl<M: Machine> Node<M> {
     pub async fn shutdown(self) {
         let inner = &self.inner;
         inner.closing.cancel();
+        inner.mailbox.handler.lock().take();
         assembly::stop(&inner.raft, &inner.log, &inner.snapshots).await;
         let tasks = std::mem::take(&mut *inner.tasks.lock());
         for task in tasks {

@@ -1,6 +1,7 @@
 //! Checks the hints with which a new leader announces itself, because a session with a silent
 //! leader stays open until the keepalive fails. Anyone can send a hint, so it only causes a
-//! rate-limited lookup at a master that the agent already knows.
+//! rate-limited lookup at a master that the agent already knows. Only a caller with a master's
+//! certificate can introduce another.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,12 +22,31 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Hints {
     /// Holds each master at most once, so that repeated hints cannot displace another one.
     pending: Mutex<VecDeque<Address>>,
+    /// The last leader that has proved to be a master, until a leader lists the masters.
+    introduced: Mutex<Option<String>>,
     arrived: Notify,
     next_lookup_at: Mutex<Option<Instant>>,
     term: AtomicU64,
 }
 
 impl Hints {
+    /// Makes an address known, on the word of a master.
+    pub(crate) fn introduce(&self, leader: &str) {
+        if leader.parse::<Address>().is_ok() {
+            *self.introduced.lock() = Some(leader.to_owned());
+        }
+    }
+
+    pub(crate) fn forget_introduced(&self) {
+        *self.introduced.lock() = None;
+    }
+
+    /// Puts an introduced leader before the `listed` masters, which may all be gone.
+    pub(super) fn with_introduced(&self, listed: Vec<String>) -> Vec<String> {
+        let introduced = self.introduced.lock().clone().filter(|it| !listed.contains(it));
+        introduced.into_iter().chain(listed).collect()
+    }
+
     /// Queues a hint that `leader` leads, unless it is not among the cluster's `masters`.
     pub(crate) fn add(&self, leader: &str, masters: &[String]) {
         let known = masters.iter().find(|master| *master == leader);

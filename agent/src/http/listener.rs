@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use tls::join::Holder;
 use tls::{Stream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -32,12 +33,14 @@ const PEEK_BYTES: usize = 48;
 
 /// The kind of client on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Client {
+pub(super) enum Client {
     /// A local executor. It calls rarely and treats a closed connection as an agent failure, so it
     /// gets no idle timeout.
     Executor,
     /// Likewise, but it uses the v0 protocol.
     V0Executor,
+    /// A master of a self-managed cluster, according to its verified certificate.
+    Master,
     Other,
 }
 
@@ -55,7 +58,7 @@ pub(crate) async fn serve(
     connections.spawn(Arc::clone(&executors).reconnect());
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = tls::connect::accept(&listener) => accepted,
             Some(_) = connections.join_next() => continue,
             _ = stop.wait_for(|is_stopped| *is_stopped) => break,
         };
@@ -100,7 +103,8 @@ async fn open(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>) -> Option<(
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%error, "connection without TCP_NODELAY");
     }
-    let is_local = peer.ip().is_loopback() || stream.local_addr().ok()?.ip() == peer.ip();
+    let is_local =
+        peer.ip().is_loopback() || stream.local_addr().ok()?.ip().to_canonical() == peer.ip();
     if !is_local && let Err(error) = keepalive::enable(&stream) {
         debug!(%error, "cannot enable TCP keepalive");
     }
@@ -110,6 +114,9 @@ async fn open(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>) -> Option<(
     };
     let mut first = [0; PEEK_BYTES];
     let length = timeout(HEAD_TIME_MAX, stream.peek(&mut first)).await.ok()?.ok()?;
+    if stream.leaf().is_some_and(|it| it.holder == Holder::Master) {
+        return Some((stream, Client::Master));
+    }
     Some((stream, if is_local { Client::of(&first[..length]) } else { Client::Other }))
 }
 
@@ -134,7 +141,7 @@ async fn serve_connection(
     executors: Arc<Executors>,
     watcher: Watcher,
 ) {
-    if client != Client::Other {
+    if matches!(client, Client::Executor | Client::V0Executor) {
         capacity.slot.begin_use();
     }
     let closed = capacity.slot.closed();
@@ -154,6 +161,7 @@ async fn serve_connection(
             let is_piped = is_piped(request.uri().path());
             let mut request = if is_piped { request.map(Body::new) } else { request.map(count) };
             request.extensions_mut().insert(peer);
+            request.extensions_mut().insert(client);
             request.extensions_mut().insert(call.clone());
             let response = call.finish(dispatch(&server, request).await);
             Ok::<_, Infallible>(request_guard.watch(response, version))

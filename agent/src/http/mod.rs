@@ -202,7 +202,7 @@ async fn endpoint(server: &Server, path: &str, parts: &Parts, viewer: Viewer<'_>
             Some(view) => render_containers(view, containers::statistics).await,
             None => recovering(),
         },
-        LEADER_HINT_PATH => leader_hint(server, &parts.method, parts.uri.query()),
+        LEADER_HINT_PATH => leader_hint(server, parts),
         PROBE_PATH => Box::pin(probe::serve(server, &parts.method, parts.uri.query())).await,
         "/logging/toggle" => process::toggle(server, parts.uri.query(), &viewer),
         "/files/browse" => files::serve_files(server, Endpoint::Browse, &parts.uri, &viewer).await,
@@ -218,15 +218,18 @@ async fn endpoint(server: &Server, path: &str, parts: &Parts, viewer: Viewer<'_>
 }
 
 /// Accepts every hint alike, so that the response does not reveal the masters.
-fn leader_hint(server: &Server, method: &Method, query: Option<&str>) -> Response {
-    if method != Method::POST {
-        return method_not_allowed(method);
+fn leader_hint(server: &Server, parts: &Parts) -> Response {
+    if parts.method != Method::POST {
+        return method_not_allowed(&parts.method);
     }
-    let query = edge::form::parse(query.unwrap_or_default()).unwrap_or_default();
+    let query = edge::form::parse(parts.uri.query().unwrap_or_default()).unwrap_or_default();
     let Some(leader) = query.get("leader") else {
         return plain(StatusCode::BAD_REQUEST, "Expecting 'leader=host:port' in the query");
     };
     let Some(driver) = ready_driver(server) else { return recovering() };
+    if parts.extensions.get() == Some(&listener::Client::Master) {
+        driver.hints.introduce(leader);
+    }
     driver.hints.add(leader, &driver.masters());
     StatusCode::ACCEPTED.into_response()
 }

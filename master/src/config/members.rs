@@ -2,7 +2,17 @@
 
 use resources::types::id::MasterId;
 
-use super::{Address, ConfigError, Flags, InvalidAddress, Join, Peers};
+use super::{Address, Config, ConfigError, Flags, InvalidAddress, Join, Peers};
+
+impl Config {
+    /// Returns the likely peer addresses of the masters of `--join`, whose two ports are taken to
+    /// be as far apart as this master's.
+    pub(crate) fn peer_seeds(&self) -> Vec<String> {
+        let offset = self.peer_listen.port.wrapping_sub(self.advertise.port);
+        let masters = self.join.iter().flat_map(|join| &join.addresses);
+        masters.map(|it| it.with_port(it.port.wrapping_add(offset)).to_string()).collect()
+    }
+}
 
 impl Flags {
     /// Returns the initial members, which include this master, or the cluster to join.

@@ -11,6 +11,7 @@ use resources::types::time::Timestamp;
 use serde::Serialize;
 use thiserror::Error;
 
+use crate::config::Address;
 use crate::machine::Replica;
 use crate::state::State;
 use crate::state::codec::{self, SnapshotError};
@@ -154,7 +155,7 @@ impl Backup {
 fn agents(state: &State) -> Vec<AgentSummary> {
     let agents = state.agents().map(|agent| AgentSummary {
         id: agent.id.clone(),
-        address: format!("{}:{}", agent.info.host, agent.info.port),
+        address: Address { host: agent.info.host.clone(), port: agent.info.port }.to_string(),
         last_seq: agent.last_issued(),
         reserved: agent.total.iter().filter(|resource| resource.is_reserved()).count(),
         volumes: agent.total.iter().filter(|resource| resource.volume_id().is_some()).count(),

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use raft::{Environment, Limits, Node, NodeConfig, StartError};
+use raft::{Environment, Limits, Node, NodeConfig, PeerAddresses, StartError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::api::grpc::agent;
@@ -93,6 +93,10 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
         id: config.id,
         peers: config.peers.iter().map(|(id, address)| (*id, address.to_string())).collect(),
         listen: config.peer_listen.to_string(),
+        addresses: PeerAddresses {
+            own: Some(config.peer_address().to_string()),
+            seeds: config.peer_seeds(),
+        },
         work_dir: config.work_dir.clone(),
         advertise: config.advertise.to_string(),
         heartbeat: config.heartbeat,

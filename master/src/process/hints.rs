@@ -1,22 +1,33 @@
 //! Tells the agents that have not registered with a new leader that it leads. If its predecessor
 //! went silent, they would otherwise wait for their keepalive.
+//!
+//! An agent takes an unknown address from a master of a self-managed cluster. Such a leader keeps
+//! sending hints, also to absent agents, which may start at any time and know no current master.
 
+use std::io;
 use std::time::Duration;
 
 use client::{Method, Request};
 use proto::convert::agent::LEADER_HINT_PATH;
 use resources::types::id::AgentId;
 use tls::Tls;
+use tls::join::Holder;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::fitness::AgentClient;
 use crate::leader::{Consistency, Handle, Leadership};
+use crate::state::Presence;
 
 /// The pause before each pass over the agents. The first lets those register whose connections were
 /// closed. The other passes replace lost hints.
 const PASS_DELAYS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_secs(1), Duration::from_secs(3)];
+/// The pause before each further pass, in a self-managed cluster.
+const REPEAT_DELAY: Duration = Duration::from_secs(5);
+/// Limits those passes to 100 hints a second, and with `TIMEOUT` to 200 connections.
+const REPEAT_DELAY_PER_AGENT: Duration = Duration::from_millis(10);
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// Gives half the rate at which agents return by themselves after a closed connection.
 const BATCH_SIZE: usize = 100;
@@ -32,6 +43,7 @@ pub(crate) async fn run(handle: Handle, tls: Option<Tls>) {
         let mut announcing = JoinSet::new();
         if matches!(led, Leadership::Leading { .. }) {
             announcing.spawn(announce(handle.clone(), tls.clone()));
+            announcing.spawn(keep_introducing(handle.clone(), tls.clone()));
         }
         if leadership.wait_for(|now| *now != led).await.is_err() {
             return;
@@ -52,7 +64,8 @@ async fn announce(handle: Handle, tls: Option<Tls>) -> Option<()> {
     }
     for delay in delays {
         sleep(delay).await;
-        let mut missing = missing_agents(&handle).await?.into_iter().peekable();
+        let mut missing =
+            missing_agents(&handle, Presence::is_present).await?.into_iter().peekable();
         while missing.peek().is_some() {
             let registered = handle.view(Consistency::Stale).await.ok()?.registered;
             while sending.try_join_next().is_some() {}
@@ -70,11 +83,46 @@ async fn announce(handle: Handle, tls: Option<Tls>) -> Option<()> {
     Some(())
 }
 
+async fn keep_introducing(handle: Handle, tls: Option<Tls>) -> Option<()> {
+    let (tls, mut sending) = (tls?, JoinSet::new());
+    loop {
+        sleep(REPEAT_DELAY).await;
+        if tls.leaf().is_none_or(|it| it.holder != Holder::Master) {
+            continue;
+        }
+        for (id, address) in missing_agents(&handle, |_| true).await.unwrap_or_default() {
+            if handle.view(Consistency::Stale).await.is_ok_and(|it| !it.has_registered(&id)) {
+                let leader = handle.identity().advertise.clone();
+                sending.spawn(timeout(TIMEOUT, introduce(tls.clone(), address, leader)));
+                sleep(REPEAT_DELAY_PER_AGENT).await;
+            }
+            while sending.try_join_next().is_some() {}
+        }
+    }
+}
+
+/// Sends a hint without checking the agent's certificate, which the agent cannot renew before it
+/// knows a master.
+async fn introduce(tls: Tls, agent: String, leader: String) -> io::Result<()> {
+    let mut stream = tls.connect_to_anyone(tls::connect::tcp(&agent).await?).await?;
+    let request = format!(
+        "POST {LEADER_HINT_PATH}?leader={leader} HTTP/1.1\r\nhost: agent\r\n\
+         content-length: 0\r\nconnection: close\r\n\r\n"
+    );
+    stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
+    // A server drops the request of a client that has left.
+    stream.read_u8().await.map(drop)
+}
+
 /// Lists the agents that have not registered, with their addresses.
-async fn missing_agents(handle: &Handle) -> Option<Vec<(AgentId, String)>> {
+async fn missing_agents(
+    handle: &Handle,
+    wanted: fn(&Presence) -> bool,
+) -> Option<Vec<(AgentId, String)>> {
     let view = handle.view(Consistency::Stale).await.ok()?;
-    let present = view.state.agents().filter(|agent| agent.presence.is_present());
-    let missing = present.filter(|agent| !view.has_registered(&agent.id));
+    let agents = view.state.agents().filter(|agent| wanted(&agent.presence));
+    let missing = agents.filter(|agent| !view.has_registered(&agent.id));
     Some(missing.filter_map(|it| Some((it.id.clone(), AgentClient::address(it)?))).collect())
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use proto::holdfast::raft as wire;
 use resources::types::id::Term;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +37,7 @@ use crate::membership::formation::Formation;
 use crate::membership::peers::Members;
 use crate::membership::registry::MemberRegistry;
 use crate::membership::removal::RemovalWatcher;
-use crate::membership::{JointConfigFinisher, removal};
+use crate::membership::{JointConfigFinisher, removal, routes};
 use crate::network::{self, Dialer, Handshake, Mailbox, PeerService, Trials};
 use crate::node::{Inner, Node};
 use crate::offline::{recover, restore};
@@ -120,8 +121,8 @@ impl<M: Machine> Node<M> {
         files.check_snapshot_covers_purged(&log, &snapshots)?;
         let download = open_download(environment, &config.work_dir, &snapshots)?;
         let (identity, store) =
-            bootstrap::load_or_create_identity(&log, &snapshots, &config, mode, files).await?;
-        let members = Arc::new(members(store, &config, &log, &snapshots));
+            bootstrap::load_or_create_identity(&log, &config, mode, files).await?;
+        let members = Arc::new(members(store, &identity, &config, &log, &snapshots));
         let (boot, advertise) = (runtime::random(), config.advertise.clone());
         let (reserve, peers) = (disk_reserve.clone(), members.clone());
         let handshake = Handshake::new(boot, M::LEVEL, reserve, advertise, &identity, peers);
@@ -171,17 +172,31 @@ impl<M: Machine> Node<M> {
             is_joining,
             listener: Some(listener),
         };
-        let node = Self::run(config, environment, parts);
+        Self::run(config, environment, parts).find_members(formation, environment).await
+    }
+
+    /// Starts the tasks that look for the other members.
+    async fn find_members(
+        self,
+        formation: Formation<M>,
+        environment: &Environment,
+    ) -> Result<Self, StartError> {
         // Try formation once now, so that a wiped disk is reported as a startup error if possible.
-        if let Err(error) = formation.step().await {
-            node.shutdown().await;
+        let checks = async {
+            self.check_own_move(environment).await?;
+            formation.step().await
+        };
+        if let Err(error) = Box::pin(checks).await {
+            self.shutdown().await;
             return Err(error);
         }
         let supervisor =
-            Supervisor { closing: node.inner.closing.clone(), fatal: environment.fatal.clone() };
-        let forming = supervisor.spawn_endless("formation", formation.run());
-        node.inner.tasks.lock().push(forming);
-        Ok(node)
+            Supervisor { closing: self.inner.closing.clone(), fatal: environment.fatal.clone() };
+        self.inner.tasks.lock().extend([
+            supervisor.spawn_endless("formation", formation.run()),
+            supervisor.spawn_endless("relocation", self.follow_moves()),
+        ]);
+        Ok(self)
     }
 
     /// Spawns the background tasks and builds the node.
@@ -261,11 +276,16 @@ impl<M: Machine> Node<M> {
 /// Builds the member table from the configuration and the directory, before the core starts.
 fn members<M: Machine>(
     store: u64,
+    identity: &wire::Identity,
     config: &NodeConfig,
     log: &LogStore<M>,
     snapshots: &SnapshotStore,
 ) -> Members {
-    let members = Members::new(store, log.history_flag(), log.store_ids());
+    let mut members = Members::new(store, log.history_flag(), log.store_ids());
+    let entry = config.peers.get(&config.id).map(String::as_str);
+    members.own_claims = routes::own_claims(identity, entry, config.addresses.own.as_deref());
+    let configured = members.own_claims.iter().chain(&config.addresses.seeds);
+    members.remember_addresses(configured.map(|address| (0, address.clone())));
     members.remember_addresses(config.peers.iter().map(|(id, address)| (id.0, address.clone())));
     for stored in [log.membership(), snapshots.membership()].iter().flatten() {
         members.remember(stored);

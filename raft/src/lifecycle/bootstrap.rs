@@ -1,4 +1,4 @@
-//! Checks at startup that the work directory is complete and belongs to this node and cluster,
+//! Checks at startup that the work directory is complete and belongs to this node,
 //! writes the identity of a new directory, and initializes a new cluster's membership.
 
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use proto::holdfast::raft as wire;
 use resources::types::id::MasterId;
 
 use crate::adapter::env::Environment;
+use crate::adapter::runtime;
 use crate::adapter::types::{Peer, Raft};
-use crate::adapter::{codec, runtime};
 use crate::apply::audit_log::AuditLog;
 use crate::apply::state_machine::StateMachine;
 use crate::config::NodeConfig;
@@ -130,13 +130,15 @@ pub(crate) enum StartMode {
 /// directory. Validates them if they exist and writes them otherwise.
 pub(crate) async fn load_or_create_identity<M: Machine>(
     log: &LogStore<M>,
-    snapshots: &SnapshotStore,
     config: &NodeConfig,
     mode: StartMode,
     files: &Files,
 ) -> Result<(wire::Identity, u64), StartError> {
     let io = |source| StartError::Io { path: files.log.clone(), source };
-    let identity = resolve_identity(log, snapshots, config, mode)?;
+    let mut identity = resolve_identity(log, config, mode)?;
+    if identity.first_address.is_empty() {
+        identity.first_address = config.addresses.own.clone().unwrap_or_default();
+    }
     let store = match log.store_id() {
         Some(store) => store,
         None => {
@@ -146,7 +148,7 @@ pub(crate) async fn load_or_create_identity<M: Machine>(
             store
         }
     };
-    if log.identity().is_none() {
+    if log.identity().as_ref() != Some(&identity) {
         log.set_identity(identity.clone()).await.map_err(io)?;
     }
     Ok((identity, store))
@@ -154,7 +156,6 @@ pub(crate) async fn load_or_create_identity<M: Machine>(
 
 fn resolve_identity<M: Machine>(
     log: &LogStore<M>,
-    snapshots: &SnapshotStore,
     config: &NodeConfig,
     mode: StartMode,
 ) -> Result<wire::Identity, StartError> {
@@ -163,17 +164,6 @@ fn resolve_identity<M: Machine>(
         if identity.node != config.id.0 {
             let owner = MasterId(identity.node);
             return Err(StartError::OtherNode { dir: dir.clone(), owner, id: config.id });
-        }
-        // Include the current members, since all initial ones may have been replaced.
-        let current = log.membership().or_else(|| snapshots.membership());
-        let current = current.map(|membership| codec::membership_to_wire(&membership).members);
-        let known = [&identity.peers[..], current.as_deref().unwrap_or_default()].concat();
-        if !identity.peers.is_empty() && is_other_cluster(&known, &config.peers) {
-            return Err(StartError::OtherCluster {
-                dir: dir.clone(),
-                members: format_peers(known.iter().map(|peer| (peer.node, &*peer.address))),
-                peers: peers_text(&config.peers),
-            });
         }
         return Ok(identity);
     }
@@ -188,29 +178,13 @@ fn resolve_identity<M: Machine>(
             config.peers.iter().map(member).collect()
         }
         StartMode::Bootstrap => {
-            let peers = peers_text(&config.peers);
+            let peers = config.peers.iter().map(|(id, address)| format!("{id}={address}"));
+            let peers = peers.collect::<Vec<_>>().join(",");
             return Err(StartError::NotAMember { id: config.id, peers });
         }
     };
     let (version, node) = (IDENTITY_VERSION, config.id.0);
-    Ok(wire::Identity { version, node, peers, cluster_id: String::new(), lineage: 0 })
-}
-
-/// Returns whether the lists have no member in common. Partial differences are normal, since
-/// members move and join.
-fn is_other_cluster(known: &[wire::Member], configured: &BTreeMap<MasterId, String>) -> bool {
-    let is_known = |(id, address): (&MasterId, &String)| {
-        known.iter().any(|peer| peer.node == id.0 && peer.address == *address)
-    };
-    !known.is_empty() && !configured.is_empty() && !configured.iter().any(is_known)
-}
-
-fn peers_text(peers: &BTreeMap<MasterId, String>) -> String {
-    format_peers(peers.iter().map(|(id, address)| (id.0, address.as_str())))
-}
-
-fn format_peers<'a>(peers: impl Iterator<Item = (u64, &'a str)>) -> String {
-    peers.map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",")
+    Ok(wire::Identity { version, node, peers, ..wire::Identity::default() })
 }
 
 /// Writes a new cluster's first membership, after formation (see `membership/formation.rs`). Every
@@ -233,31 +207,5 @@ pub(crate) async fn initialize_cluster<M: Machine>(
     match raft.initialize(members).await {
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
         Err(error) => Err(failed(error.to_string())),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_common_member_identifies_the_cluster() {
-        let known = |list: &[(u64, &str)]| -> Vec<wire::Member> {
-            let member = |(node, address): &(u64, &str)| wire::Member {
-                node: *node,
-                address: (*address).to_owned(),
-                store: 0,
-            };
-            list.iter().map(member).collect()
-        };
-        let configured = |list: &[(u64, &str)]| -> BTreeMap<MasterId, String> {
-            list.iter().map(|(id, address)| (MasterId(*id), (*address).to_owned())).collect()
-        };
-        let ours = known(&[(1, "a:1"), (2, "b:1")]);
-        assert!(!is_other_cluster(&ours, &configured(&[(1, "a:1"), (2, "b:1")])));
-        assert!(!is_other_cluster(&ours, &configured(&[(1, "a:1"), (2, "moved:1")])));
-        assert!(!is_other_cluster(&ours, &configured(&[])));
-        assert!(is_other_cluster(&ours, &configured(&[(1, "x:1"), (2, "y:1")])));
-        assert!(is_other_cluster(&ours, &configured(&[(2, "a:1")])), "an address has one node");
     }
 }

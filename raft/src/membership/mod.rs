@@ -13,7 +13,8 @@
 //! - `formation.rs`: forms a new cluster and detects wiped disks
 //! - `peers.rs`: the members' addresses and store ids
 //! - `registry.rs`: keeps that table current and durable
-//! - `removal.rs`: stops a node that was removed
+//! - `relocation.rs`, `routes.rs`: follow members to new addresses
+//! - `removal.rs`: stops a node that was removed, or that runs on a copy
 
 mod change;
 mod finish;
@@ -21,7 +22,9 @@ mod fitness;
 pub(crate) mod formation;
 pub(crate) mod peers;
 pub(crate) mod registry;
+mod relocation;
 pub(crate) mod removal;
+pub(crate) mod routes;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};

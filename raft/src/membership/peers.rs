@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use proto::holdfast::raft as wire;
 use tokio::sync::Notify;
 
+use super::routes::Routes;
 use crate::adapter::types::{Membership, StoredMembership};
 use crate::network::{AckTracker, Confirmations, RoundTrips, TieBreak};
 use crate::progress::Progress;
@@ -27,6 +29,10 @@ pub(crate) struct Members {
     admitted: AtomicBool,
     table: Mutex<MemberTable>,
     changed: Notify,
+    /// The peer addresses at which the configuration places this node.
+    pub(crate) own_claims: Vec<String>,
+    /// Signals that a member claims a new address.
+    pub(super) claimed: Notify,
     /// The indexes that followers have acknowledged to this leader.
     pub(crate) acknowledged: AckTracker,
     pub(crate) confirmations: Confirmations,
@@ -41,7 +47,7 @@ pub(crate) struct Members {
 
 #[derive(Debug, Default)]
 struct MemberTable {
-    addresses: BTreeMap<u64, String>,
+    routes: Routes,
     stores: StoreIds,
     committed: Arc<StoredMembership>,
     /// Ids and addresses of all masters known to this process, including former members.
@@ -90,9 +96,25 @@ impl Members {
         self.table.lock().stores.clone()
     }
 
-    /// Returns a member's peer address in the effective membership.
+    /// Returns the address at which to call a node of the effective membership.
     pub(crate) fn address_of(&self, node: u64) -> Option<String> {
-        self.table.lock().addresses.get(&node).cloned()
+        self.routes().address_of(node)
+    }
+
+    pub(crate) fn routes(&self) -> MappedMutexGuard<'_, Routes> {
+        MutexGuard::map(self.table.lock(), |table| &mut table.routes)
+    }
+
+    /// Returns whether a hello has the store id that is on record for its sender.
+    pub(crate) fn has_store_of(&self, hello: &wire::Hello) -> bool {
+        hello.store != 0 && hello.store == self.store_id_of(hello.node)
+    }
+
+    /// Has the addresses in a valid hello checked, if they differ from its sender's route.
+    pub(crate) fn record_claim(&self, hello: &wire::Hello) {
+        if self.routes().record_claim(hello) {
+            self.claimed.notify_one();
+        }
     }
 
     /// Records store ids, replacing earlier ones of the same nodes.
@@ -108,7 +130,7 @@ impl Members {
     /// Records a member's store id on first contact. Ignores non-members.
     pub(crate) fn record_first_contact(&self, node: u64, store: u64) {
         let mut table = self.table.lock();
-        if table.addresses.contains_key(&node) && !table.stores.contains_key(&node) {
+        if table.routes.address_of(node).is_some() && !table.stores.contains_key(&node) {
             table.stores.insert(node, store);
             self.changed.notify_one();
         }
@@ -116,13 +138,12 @@ impl Members {
 
     /// Updates addresses and store ids from the effective membership.
     pub(crate) fn update_from(&self, membership: &Membership) {
-        let nodes = || membership.nodes();
-        let stores: StoreIds = nodes()
+        let stores: StoreIds = membership
+            .nodes()
             .filter(|(_, peer)| peer.store != 0)
             .map(|(node, peer)| (*node, peer.store))
             .collect();
-        self.table.lock().addresses =
-            nodes().map(|(node, peer)| (*node, peer.addr.clone())).collect();
+        self.routes().update_from(membership);
         self.record_store_ids(&stores);
         self.remember(membership);
     }
@@ -138,7 +159,7 @@ impl Members {
 
     /// Returns whether the effective membership has no other node.
     pub(crate) fn is_alone(&self) -> bool {
-        self.table.lock().addresses.len() <= 1
+        self.routes().len() <= 1
     }
 
     /// Records these nodes as current or former masters of the cluster.

@@ -25,7 +25,7 @@ use crate::leadership::Leadership;
 use crate::log::database::open_file;
 use crate::machine::Machine;
 use crate::membership::peers::Members;
-use crate::network::{self, Handshake};
+use crate::network::{self, Handshake, Occupant, occupant};
 
 /// Name of the marker file, which holds the reason as text.
 const FILE: &str = "dismissed";
@@ -58,26 +58,18 @@ impl<M: Machine> RemovalWatcher<M> {
             peer = self.handshake.wiped_disk_reported_by() => {
                 FatalError::Wiped(Wiped { id, reported_by: MasterId(peer) })
             }
-            peer = self.wait_until_removed() => {
-                FatalError::Removed { id, reported_by: MasterId(peer) }
-            }
+            reason = self.wait_until_removed() => reason,
         };
-        // Without the marker, each restart would serve until it detects this again.
-        let Environment { disk, executor, fatal, .. } = self.environment;
-        let (dir, text) = (self.work_dir, reason.to_string());
-        let writing = executor.run(move || write_marker(disk.as_ref(), &dir, &text));
-        let written = async { tokio::time::timeout(MARKER_TIMEOUT, writing).await?? };
-        if let Err(error) = written.await {
-            tracing::warn!(%error, "cannot write the removal marker to the work directory");
-        }
-        fatal.fatal(&reason);
+        dismiss(&self.environment, &self.work_dir, &reason).await;
+        self.environment.fatal.fatal(&reason);
         std::future::pending().await
     }
 
     /// Waits until a peer reports a committed membership without this node that is newer than one
-    /// with it, and returns that peer. A learner that is catching up also sees memberships without
-    /// itself, but those are older.
-    async fn wait_until_removed(&self) -> u64 {
+    /// with it, or one that has moved it to a running copy of its directory. A learner that is
+    /// catching up also sees memberships without itself, but those are older.
+    async fn wait_until_removed(&self) -> FatalError {
+        let (id, network) = (MasterId(self.id), self.environment.network.as_ref());
         // An initial member is in the first membership, even if it has not seen that committed.
         let mut member_index = self.is_initial.then_some(0);
         loop {
@@ -97,8 +89,16 @@ impl<M: Machine> RemovalWatcher<M> {
             for (peer, reported) in self.fetch_memberships().await {
                 self.members.remember(reported.membership());
                 let is_newer = member_index.is_some() && index_of(&reported) > member_index;
-                if is_newer && reported.get_node(&self.id).is_none() {
-                    return peer;
+                if !is_newer {
+                    continue;
+                }
+                let Some(own) = reported.get_node(&self.id) else {
+                    return FatalError::Removed { id, reported_by: MasterId(peer) };
+                };
+                if Some(own) != newest.get_node(&self.id)
+                    && occupant(network, &self.handshake, &own.addr).await == Occupant::Duplicate
+                {
+                    return FatalError::Duplicate { id, address: own.addr.clone() };
                 }
             }
         }
@@ -117,9 +117,10 @@ impl<M: Machine> RemovalWatcher<M> {
     async fn fetch_memberships(&self) -> Vec<(u64, StoredMembership)> {
         let known = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let others = known.nodes().filter(|(id, _)| **id != self.id);
-        let requests = others.map(|(id, peer)| async move {
+        let requests = others.map(|(id, _)| async move {
+            let address = self.members.address_of(*id)?;
             let network = self.environment.network.as_ref();
-            let hello = network::identify(network, &self.handshake, *id, &peer.addr).await.ok()?;
+            let hello = network::identify(network, &self.handshake, *id, &address).await.ok()?;
             Some((*id, codec::stored_membership_from_wire(Some(hello.committed?)).ok()?))
         });
         join_all(requests).await.into_iter().flatten().collect()
@@ -128,6 +129,22 @@ impl<M: Machine> RemovalWatcher<M> {
 
 fn index_of(membership: &StoredMembership) -> Option<u64> {
     membership.log_id().map(|id| id.index)
+}
+
+/// Writes the marker, without which each restart would serve until it detects `reason` again.
+/// Returns the error of those starts.
+pub(super) async fn dismiss(
+    environment: &Environment,
+    work_dir: &Path,
+    reason: &FatalError,
+) -> StartError {
+    let (disk, dir, text) = (environment.disk.clone(), work_dir.to_owned(), reason.to_string());
+    let writing = environment.executor.run(move || write_marker(disk.as_ref(), &dir, &text));
+    let written = async { tokio::time::timeout(MARKER_TIMEOUT, writing).await?? };
+    if let Err(error) = written.await {
+        tracing::warn!(%error, "cannot write the removal marker to the work directory");
+    }
+    StartError::MarkedRemoved { reason: reason.to_string(), path: work_dir.join(FILE) }
 }
 
 fn write_marker(disk: &dyn Disk, work_dir: &Path, reason: &str) -> io::Result<()> {

@@ -111,6 +111,11 @@ impl<M: Machine> Dialer<M> {
         self.shared.silence.clone()
     }
 
+    /// Returns the address at which a member is called.
+    pub(crate) fn address_of(&self, member: u64) -> Option<String> {
+        self.shared.members.address_of(member)
+    }
+
     /// Returns the trials of the node that this belongs to.
     pub(crate) fn trials(&self, raft: Raft<M>, state: StateMachine<M>) -> Trials<M> {
         let (shared, dialer) = (&self.shared, self.clone());
@@ -220,8 +225,10 @@ impl<M: Machine> Connection<M> {
     }
 
     pub(super) fn client(&self, lane: Lane) -> Result<Client, RpcError<M>> {
+        let route = self.shared.members.address_of(self.target);
+        let address = route.as_ref().unwrap_or(&self.address);
         let channel =
-            self.shared.channel(self.target, lane, &self.address).map_err(|e| unreachable(&e))?;
+            self.shared.channel(self.target, lane, address).map_err(|e| unreachable(&e))?;
         Ok(RaftServiceClient::new(channel)
             .max_decoding_message_size(self.shared.message_bytes)
             .max_encoding_message_size(self.shared.message_bytes))

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use proto::holdfast::raft as wire;
 use tonic::Status;
 
-use super::CALL_TIMEOUT;
 use super::client::Lane;
+use super::{CALL_TIMEOUT, MemberCallHandler};
 use crate::leadership::Leadership;
 use crate::machine::Machine;
 use crate::node::Node;
@@ -16,13 +16,16 @@ use crate::node::Node;
 /// Maximum number of queued commands.
 const QUEUE_MAX: usize = 16;
 
-/// Commands forwarded by peers.
+/// Where peers reach the application.
 #[derive(Default)]
-pub(crate) struct Mailbox(Mutex<Vec<wire::Relayed>>);
+pub(crate) struct Mailbox {
+    relayed: Mutex<Vec<wire::Relayed>>,
+    pub(crate) handler: Mutex<Option<MemberCallHandler>>,
+}
 
 impl Mailbox {
     pub(super) fn put(&self, relayed: wire::Relayed) -> Result<(), Status> {
-        let mut waiting = self.0.lock();
+        let mut waiting = self.relayed.lock();
         if waiting.len() >= QUEUE_MAX {
             return Err(Status::resource_exhausted("the preceding commands were not accepted"));
         }
@@ -51,7 +54,7 @@ impl<M: Machine> Node<M> {
     /// Takes the commands forwarded since the last call, dropping those that cannot be decoded.
     #[must_use]
     pub fn take_relayed(&self) -> Vec<M::Command> {
-        let waiting = std::mem::take(&mut *self.inner.mailbox.0.lock());
+        let waiting = std::mem::take(&mut *self.inner.mailbox.relayed.lock());
         waiting.iter().filter_map(|it| msgpack::decode(&it.command).ok()).collect()
     }
 }

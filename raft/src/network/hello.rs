@@ -168,6 +168,7 @@ impl Handshake {
             lineage: cluster.lineage,
             peers_hash: self.peers_hash.clone().into(),
             advertise: self.advertise.clone(),
+            peer_addresses: self.members.own_claims.clone(),
             store: self.members.own_store_id(),
             stake: self.stake().into(),
             you: if to == 0 { 0 } else { self.members.store_id_of(to) },
@@ -175,13 +176,15 @@ impl Handshake {
         }
     }
 
-    /// Builds the response to a greeting. It adds the store ids and the committed membership, which
-    /// formation and removal detection need.
+    /// Builds the response to a greeting. It adds the store ids, the committed membership and the
+    /// moved members, which formation, removal detection and relocation need.
     pub(crate) fn greeting_response(&self) -> wire::Hello {
         let known = |(node, store)| wire::KnownStore { node, store };
         let stores = self.members.store_ids().into_iter().map(known).collect();
         let committed = Some(codec::stored_membership_to_wire(&self.members.committed()));
-        wire::Hello { stores, committed, ..self.hello(0) }
+        let moved = self.members.routes().moved().into_iter();
+        let moved = moved.map(|(node, address)| wire::Member { node, address, store: 0 }).collect();
+        wire::Hello { stores, committed, moved, ..self.hello(0) }
     }
 
     fn stake(&self) -> wire::Stake {
@@ -258,6 +261,15 @@ impl Handshake {
         Status::failed_precondition("its certificate matches none of the known masters")
     }
 
+    /// Records only the addresses in a hello, if it is from a member with its known store id.
+    pub(super) fn record_claim(&self, metadata: &MetadataMap) {
+        let is_member =
+            |it: &wire::Hello| self.compare(it).is_ok() && self.members.has_store_of(it);
+        if let Some(hello) = decode(metadata).filter(is_member) {
+            self.members.record_claim(&hello);
+        }
+    }
+
     fn check_in_scope(
         &self,
         metadata: &MetadataMap,
@@ -286,7 +298,10 @@ impl Handshake {
                 if let Some(stage) = Stage::ALL.iter().find(|it| it.name() == hello.stalled_stage) {
                     self.members.progress.record_term(hello.stalled_term, *stage);
                 }
-                self.peer_hellos.lock().insert(hello.node, hello.clone());
+                self.members.record_claim(&hello);
+                if !self.members.routes().is_unverified(&hello) {
+                    self.peer_hellos.lock().insert(hello.node, hello.clone());
+                }
                 Ok(hello)
             }
         });
@@ -343,7 +358,9 @@ impl Handshake {
         if hello.protocol > PROTOCOL {
             return Err(Mismatch::Protocol { node, protocol: hello.protocol });
         }
-        if node == self.node {
+        // After a swap of addresses, a process reaches itself when it calls another member.
+        let is_own_call = hello.boot == self.boot && hello.to != node;
+        if node == self.node && !is_own_call {
             return Err(Mismatch::DuplicateId(node));
         }
         if hello.to != 0 && hello.to != self.node {
@@ -410,7 +427,7 @@ mod tests {
             node,
             peers: vec![member(1, address), member(2, "b:2")],
             cluster_id: cluster_id.to_owned(),
-            lineage: 0,
+            ..wire::Identity::default()
         };
         let members = Arc::new(Members::new(node * 10, Arc::default(), stores));
         let disk_reserve = Arc::new(DiskReserve::new(Environment::os().disk, "nowhere".into()));

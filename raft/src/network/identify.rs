@@ -8,7 +8,7 @@ use proto::holdfast::raft as wire;
 use proto::holdfast::raft::raft_service_client::RaftServiceClient;
 use thiserror::Error;
 use tonic::transport::{Channel, Endpoint, Uri};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::{CALL_TIMEOUT, Handshake};
 use crate::adapter::env::{Network, Socket};
@@ -67,8 +67,40 @@ pub(crate) async fn greet(
     let mut request = Request::new(wire::Hello { padding, ..handshake.hello(node) });
     handshake.attach_hello(request.metadata_mut(), node);
     let response = client_on(socket, address).await?.greet(request).await?;
+    if response.get_ref().node == handshake.node() {
+        return Err(Status::failed_precondition(format!("it is master {}", handshake.node())));
+    }
     handshake.check(response.metadata())?;
     Ok(response.into_inner())
+}
+
+/// The process at an address that is or was this node's own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occupant {
+    This,
+    /// Another process with the same store id.
+    Duplicate,
+    Neither,
+}
+
+/// Greets this node's own id at `address`.
+pub(crate) async fn occupant(
+    network: &dyn Network,
+    handshake: &Handshake,
+    address: &str,
+) -> Occupant {
+    let own = handshake.hello(handshake.node());
+    let mut request = Request::new(own.clone());
+    handshake.attach_hello(request.metadata_mut(), own.node);
+    let call = Box::pin(async {
+        let socket = network.connect(address.to_owned()).await?;
+        client_on(socket, address).await?.greet(request).await.map(Response::into_inner)
+    });
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
+        Ok(Ok(hello)) if hello.boot == own.boot => Occupant::This,
+        Ok(Ok(hello)) if hello.store == own.store => Occupant::Duplicate,
+        _ => Occupant::Neither,
+    }
 }
 
 pub(super) async fn client_on(

@@ -15,6 +15,7 @@
 //! - `transfer.rs`: resumable snapshot transfer
 //! - `digests.rs`: calls for divergence detection and repair
 //! - `forward.rs`: forwards commands from followers to the leader
+//! - `member_calls.rs`: the application's own calls between members
 
 mod acknowledged;
 mod client;
@@ -25,6 +26,7 @@ mod forward;
 mod heartbeats;
 mod hello;
 mod identify;
+mod member_calls;
 mod round_trips;
 mod server;
 mod socket;
@@ -39,7 +41,8 @@ pub(crate) use client::Dialer;
 pub(crate) use confirmations::Confirmations;
 pub(crate) use forward::Mailbox;
 pub(crate) use hello::Handshake;
-pub(crate) use identify::{IdentifyError, greet, identify};
+pub(crate) use identify::{IdentifyError, Occupant, greet, identify, occupant};
+pub use member_calls::MemberCallHandler;
 pub(crate) use round_trips::RoundTrips;
 pub(crate) use server::{PeerService, serve};
 pub(crate) use tie_break::TieBreak;

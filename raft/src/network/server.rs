@@ -138,12 +138,23 @@ impl<M: Machine> PeerService<M> {
     fn check_caller<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let Origin { connection, is_known, .. } = origin(request);
         if !is_known {
+            self.record_unknown(request);
             return Err(self.handshake.reject_unknown(request.metadata()));
         }
         let hello = self.handshake.check(request.metadata())?;
+        if self.members.routes().is_unverified(&hello) {
+            return Err(Status::unavailable("the caller's new address is not verified yet"));
+        }
         self.check_may_participate(&hello)?;
         origin(request).claim(Incarnation { node: hello.node, boot: hello.boot });
         Ok(Caller { boot: hello.boot, connection: connection.clone() })
+    }
+
+    /// Takes note of a master whose certificate may be unknown because it has moved.
+    fn record_unknown<T>(&self, request: &Request<T>) {
+        if origin(request).is_master {
+            self.handshake.record_claim(request.metadata());
+        }
     }
 
     /// Rejects calls while a node without history might have a wiped disk (see
@@ -251,12 +262,18 @@ impl<M: Machine> RaftService for PeerService<M> {
     /// The connection is not attributed to the caller, since it closes after the response and that
     /// must not trigger a failover.
     async fn greet(&self, request: Request<wire::Hello>) -> Result<Response<wire::Hello>, Status> {
+        // A node looks for itself or for others, and has reached itself or a copy.
+        let (wire::Hello { node, to, .. }, own) = (request.get_ref(), self.handshake.node());
+        if *node == own && [0, own].contains(to) {
+            return Ok(self.respond(self.handshake.hello(0)));
+        }
         // A master that was removed long ago is unknown, but needs the response to learn of its
         // removal. Its hello is not recorded.
         let (report, refusal) = if origin(&request).is_known {
             self.handshake.check_greeting(request.metadata())?;
             (self.members.report.lock().clone(), "")
         } else {
+            self.record_unknown(&request);
             (Bytes::new(), "the caller's certificate matches none of the known masters")
         };
         let unhealthy =
@@ -296,6 +313,21 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.check_caller(&request)?;
         self.mailbox.put(request.into_inner())?;
         Ok(self.respond(wire::Empty {}))
+    }
+
+    async fn member_call(
+        &self,
+        request: Request<wire::Opaque>,
+    ) -> Result<Response<wire::Opaque>, Status> {
+        self.check_caller(&request)?;
+        let hello = self.handshake.check(request.metadata())?;
+        let is_member = self.members.address_of(hello.node).is_some()
+            && self.members.has_store_of(&hello)
+            && self.handshake.cluster().id == hello.cluster_id;
+        if !is_member {
+            return Err(Status::permission_denied("it does not know the caller as a member"));
+        }
+        Ok(self.respond(self.mailbox.answer(request.into_inner()).await?))
     }
 
     type StreamAppendStream =

@@ -77,6 +77,8 @@ pub(super) struct Origin {
     pub(super) connection: PeerConnection,
     /// Whether the caller is a known master.
     pub(super) is_known: bool,
+    /// See [`AcceptedConnection::is_master`].
+    pub(super) is_master: bool,
     is_claimed: Arc<AtomicBool>,
 }
 
@@ -102,7 +104,7 @@ impl PeerSocket {
         connection: PeerConnection,
         closing: CancellationToken,
     ) -> Self {
-        let AcceptedConnection { socket, is_known } = accepted;
+        let AcceptedConnection { socket, is_known, is_master } = accepted;
         let closing: BoxFuture<'static, ()> = if is_known {
             Box::pin(closing.cancelled_owned())
         } else {
@@ -111,7 +113,7 @@ impl PeerSocket {
                 let _ = tokio::time::timeout(CALL_TIMEOUT, closing.cancelled()).await;
             })
         };
-        let origin = Origin { connection, is_known, is_claimed: Arc::default() };
+        let origin = Origin { connection, is_known, is_master, is_claimed: Arc::default() };
         Self { socket, origin, closing, is_closed: false }
     }
 
@@ -185,7 +187,8 @@ mod tests {
         let (mut strangers, mut open) = (Strangers::default(), Vec::new());
         for _ in 0..STRANGERS_MAX + 2 {
             let connection = Arc::<PeerConnections>::default().accept();
-            let origin = Origin { connection, is_known: true, is_claimed: Arc::default() };
+            let origin =
+                Origin { connection, is_known: true, is_master: false, is_claimed: Arc::default() };
             let close = CancellationToken::new();
             strangers.add(&origin, close.clone()).await;
             open.push((origin, close));

@@ -139,6 +139,7 @@ async fn write<M: Machine>(archive: &Archive, target: RestoreTarget) -> Result<(
             peers: peers.iter().map(member).collect(),
             cluster_id: cluster_id.unwrap_or_default(),
             lineage: lineage(archive, &peers),
+            first_address: String::new(),
         };
         log.set_identity(identity).await
     };

@@ -51,6 +51,7 @@ async fn panicking_core_ends_the_process() {
         id: MasterId(1),
         peers: [(MasterId(1), address)].into(),
         listen: "127.0.0.1:0".to_owned(),
+        addresses: raft::PeerAddresses::default(),
         work_dir: "disk".into(),
         advertise: "public:1".to_owned(),
         heartbeat: NodeConfig::HEARTBEAT,

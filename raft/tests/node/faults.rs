@@ -26,6 +26,7 @@ async fn start(disk: &SimDisk, fatal: &Recorder) -> Result<Node<Register>, Start
         id: MasterId(1),
         peers: BTreeMap::from([(MasterId(1), "127.0.0.1:1".to_owned())]),
         listen: "127.0.0.1:0".to_owned(),
+        addresses: raft::PeerAddresses::default(),
         work_dir: PathBuf::from("disk"),
         advertise: "public:1".to_owned(),
         heartbeat: NodeConfig::HEARTBEAT,

@@ -54,6 +54,7 @@ pub(crate) fn config(
         id: MasterId(id),
         peers: peers.clone(),
         listen: peers.get(&MasterId(id)).cloned().unwrap_or_else(free_address),
+        addresses: raft::PeerAddresses::default(),
         work_dir: dir.path().join("raft"),
         advertise: format!("public{id}:5050"),
         heartbeat: NodeConfig::HEARTBEAT,

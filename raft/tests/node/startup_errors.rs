@@ -57,14 +57,6 @@ async fn directory_of_another_node() {
 }
 
 #[tokio::test]
-async fn directory_of_another_cluster() {
-    let single = SingleNode::with_data().await;
-    let peers = BTreeMap::from([(MasterId(1), free_address())]);
-    let error = single.start_error(NodeConfig { peers, ..single.config() }).await;
-    assert!(matches!(error, StartError::OtherCluster { .. }), "{error}");
-}
-
-#[tokio::test]
 async fn members_without_this_node() {
     let single = SingleNode { dir: tempfile::tempdir().unwrap(), peers: BTreeMap::new() };
     let error = single.start_error(single.config()).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::adapter::env::TaskExecutor;
-use raft::{Environment, Limits, Node, NodeConfig, StartError};
+use raft::{Environment, Limits, Node, NodeConfig, PeerAddresses, StartError};
 use raft_test_support::disk::SimDisk;
 use raft_test_support::faulty::FaultyNetwork;
 use raft_test_support::recorder::Recorder;
@@ -22,11 +22,12 @@ pub(crate) fn address(id: u64) -> String {
     format!("{}:{PORT}", name(id))
 }
 
-fn config(id: u64, size: u64) -> NodeConfig {
+pub(crate) fn config(id: u64, size: u64) -> NodeConfig {
     NodeConfig {
         id: MasterId(id),
         peers: (1..=size).map(|id| (MasterId(id), address(id))).collect(),
         listen: format!("0.0.0.0:{PORT}"),
+        addresses: PeerAddresses { own: Some(address(id)), seeds: Vec::new() },
         work_dir: PathBuf::from("raft"),
         advertise: format!("{}:5050", name(id)),
         heartbeat: NodeConfig::HEARTBEAT,

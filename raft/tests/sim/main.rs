@@ -21,6 +21,7 @@ mod fault_profile;
 mod field_reports;
 mod links;
 mod machine;
+mod moves;
 mod snapshots;
 mod wiped;
 mod world;

@@ -1,5 +1,5 @@
 //! `holdfast server list|status|elections|add|promote|remove|replace|transfer-leader`: manages the
-//! masters' membership and leadership.
+//! masters' membership and leadership. `server readdress` is in `readdress.rs`.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use schema::{
 };
 use serde_json::{Value, json};
 
-use super::status;
+use super::{readdress, status};
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, show_dry_run};
@@ -84,6 +84,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         mutation: Mutation,
     },
+    /// Write the masters' new addresses to this host's config file; needs no running master
+    #[command(after_help = "Example: holdfast server readdress 1=10.1.0.1,2=10.1.0.2,3=10.1.0.3")]
+    Readdress(readdress::Readdress),
     /// Transfer leadership to another voter
     #[command(after_help = "Example: holdfast server transfer-leader 2")]
     TransferLeader {
@@ -112,6 +115,7 @@ pub(crate) async fn run(
             return view.show(client, output, fetch).await;
         }
         Command::Elections(view) => return elections(client, output, &view).await,
+        Command::Readdress(flags) => return readdress::run(output, &flags),
         Command::Add { id, peer, mutation } => {
             ("add", routes::add_server(&AddMember { id, peer }), mutation)
         }

@@ -5,9 +5,11 @@
 //! calls [`prefetch`] for the names that it would need in a failover.
 //!
 //! - `cache.rs`: the last good addresses of each name, and the lookups that refresh them
+//! - `listener.rs`: the other side, on both IP versions
 //! - `race.rs`: staggered attempts at all addresses of a name
 
 mod cache;
+mod listener;
 mod race;
 #[cfg(test)]
 mod tests;
@@ -20,6 +22,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use self::cache::Cache;
+pub use self::listener::{accept, listen};
 use crate::host;
 
 /// The age at which a name is looked up again when it is used.

@@ -76,7 +76,7 @@ async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: C
     loop {
         // All branches are cancel-safe.
         tokio::select! {
-            accepted = listener.accept() => match accepted {
+            accepted = tls::connect::accept(&listener) => match accepted {
                 Ok((stream, peer)) => {
                     let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
                         tracing::debug!(%peer, "zk:// connection limit reached");

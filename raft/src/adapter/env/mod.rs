@@ -70,6 +70,9 @@ pub struct AcceptedConnection {
     pub socket: Box<dyn Socket>,
     /// Whether the caller is a known master. Unknown callers cannot take part in consensus.
     pub is_known: bool,
+    /// Whether masters have issued its certificate to a master. Even if it is unknown, such a
+    /// caller may announce a new address.
+    pub is_master: bool,
 }
 
 /// Accepts byte streams.
@@ -89,9 +92,13 @@ pub trait Listener: Send + Sync + 'static {
         &'a self,
         _known: &'a Addresses,
     ) -> BoxFuture<'a, io::Result<AcceptedConnection>> {
-        Box::pin(
-            async move { Ok(AcceptedConnection { socket: self.accept().await?, is_known: true }) },
-        )
+        Box::pin(async move {
+            Ok(AcceptedConnection {
+                socket: self.accept().await?,
+                is_known: true,
+                is_master: false,
+            })
+        })
     }
     /// Returns the bound address.
     ///

@@ -22,7 +22,7 @@ pub struct OsNetwork;
 impl Network for OsNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let listener = TcpListener::bind(address).await?;
+            let listener = ::tls::connect::listen(address).await?;
             Ok(Box::new(OsListener(listener)) as Box<dyn Listener>)
         })
     }
@@ -178,9 +178,9 @@ pub struct AbortProcess;
 
 impl FatalHook for AbortProcess {
     fn fatal(&self, error: &FatalError) {
-        if let FatalError::Wiped(wiped) = error {
+        if let FatalError::Wiped(_) | FatalError::Duplicate { .. } = error {
             // An operator error, not a crash.
-            tracing::error!(name: "fatal", "{wiped}");
+            tracing::error!(name: "fatal", "{error}");
             std::process::exit(1);
         }
         if let FatalError::Removed { .. } = error {

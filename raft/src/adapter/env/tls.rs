@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use tls::join::Holder;
 use tls::{Parked, Stream, Tls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -48,7 +49,7 @@ impl Network for TlsNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         let (tls, address) = (self.tls.clone(), address.to_owned());
         Box::pin(async move {
-            let bind = async move { TcpListener::bind(address).await };
+            let bind = async move { ::tls::connect::listen(&address).await };
             let listener = run_on(&self.threads, bind).await?;
             let local_address = listener.local_addr()?;
             let (ready, accepted) = mpsc::channel(READY_MAX);
@@ -100,9 +101,10 @@ async fn run_on<T: Send + 'static>(
 async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Ready>) {
     let (mut handshakes, mut by_age) = (JoinSet::new(), VecDeque::<AbortHandle>::new());
     loop {
+        let next = ::tls::connect::accept(&listener);
         // All branches are cancellation safe.
         tokio::select! {
-            accepted = listener.accept(), if handshakes.len() <= HANDSHAKES_MAX => match accepted {
+            accepted = next, if handshakes.len() <= HANDSHAKES_MAX => match accepted {
                 Ok((stream, peer)) => {
                     by_age.retain(|it| !it.is_finished());
                     let task = handshake(stream, peer, tls.clone(), ready.clone());
@@ -168,7 +170,12 @@ impl Listener for TlsListener {
                 hosts.dedup();
                 let is_known = self.tls.verify_peer(&stream, peer, &hosts);
                 if is_known || self.signs_only_masters {
-                    return Ok(AcceptedConnection { socket: Box::new(stream), is_known });
+                    let is_master = stream.leaf().is_some_and(|it| it.holder == Holder::Master);
+                    return Ok(AcceptedConnection {
+                        socket: Box::new(stream),
+                        is_known,
+                        is_master,
+                    });
                 }
             }
         })

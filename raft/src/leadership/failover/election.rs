@@ -6,12 +6,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use openraft::RaftState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use super::{CurrentLeader, Failover, ProbeTarget, Verdict};
-use crate::adapter::types::{Types, Vote};
+use crate::adapter::types::Vote;
 use crate::machine::Machine;
 
 /// Delay between consecutive candidates. It exceeds the skew in detecting the death plus one
@@ -81,17 +80,9 @@ impl<M: Machine> Failover<M> {
         voters: &BTreeSet<u64>,
         current: &CurrentLeader,
     ) -> BTreeSet<u64> {
-        let lower_ids: Vec<u64> = voters
-            .iter()
-            .copied()
-            .filter(|id| *id < self.id && *id != current.leader.node)
-            .collect();
-        let read = move |state: &RaftState<Types<M>>| {
-            let membership = state.membership_state.effective();
-            let address = |id: u64| Some((id, membership.get_node(&id)?.addr.clone()));
-            lower_ids.into_iter().filter_map(address).collect::<Vec<_>>()
-        };
-        let peers = self.read_core(read).await.unwrap_or_default();
+        let lower_ids = voters.iter().filter(|id| **id < self.id && **id != current.leader.node);
+        let peers: Vec<_> =
+            lower_ids.filter_map(|id| Some((*id, self.dialer.address_of(*id)?))).collect();
         let probes = peers.into_iter().map(|(node, address)| async move {
             let target = ProbeTarget { node, boot: None, address };
             let probe = self.prober.probe(&target);

@@ -133,13 +133,9 @@ impl<M: Machine> Failover<M> {
 
     /// Returns the leader that this node follows, if it has received a message from it.
     async fn current_leader(&self) -> Option<CurrentLeader> {
-        let read = |state: &RaftState<Types<M>>| {
-            let vote = *state.vote_ref();
-            let node = *vote.leader_id().node_id();
-            let address = state.membership_state.effective().get_node(&node)?.addr.clone();
-            Some((vote, node, address))
-        };
-        let (vote, node, address) = self.read_core(read).await??;
+        let vote = self.read_core(|state: &RaftState<Types<M>>| *state.vote_ref()).await?;
+        let node = *vote.leader_id().node_id();
+        let address = self.dialer.address_of(node)?;
         if !vote.is_committed() || node == self.id {
             return None;
         }

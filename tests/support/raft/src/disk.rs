@@ -158,6 +158,17 @@ impl SimDisk {
         state.epoch += 1;
     }
 
+    /// Returns another disk with the same content.
+    pub fn copy(&self) -> Self {
+        let copy = Self::default();
+        for (path, SimFile { current, .. }) in &self.0.lock().files {
+            let (durable, current) = (current.clone(), current.clone());
+            let file = SimFile { durable, current, unsynced: Vec::new() };
+            copy.0.lock().files.insert(path.clone(), file);
+        }
+        copy
+    }
+
     /// Erases all files, as a disk replacement does.
     pub fn wipe(&self) {
         let mut state = self.0.lock();

@@ -60,6 +60,7 @@ impl Master {
             id,
             listen: peers[&id].clone(),
             peers,
+            addresses: raft::PeerAddresses::default(),
             work_dir: work_dir.join(id.to_string()),
             advertise: advertise.clone(),
             heartbeat: NodeConfig::HEARTBEAT,
