@@ -9,12 +9,14 @@
 // The standard macros panic on a closed pipe, unlike those of `anstream`.
 #![deny(clippy::print_stderr)]
 
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use mimalloc::MiMalloc;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::cli::Prepared;
 use crate::exit::Failure;
 use crate::flags::{Notes, Origins, Process};
 use crate::huge_pages::PageSize;
@@ -118,11 +120,20 @@ fn run() -> Result<(), Failure> {
 fn master(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Huge);
     telemetry::use_queue(&master::DROPPED_LOG_LINES);
-    let (flags, origins, notes) = MASTER.parse_with_notes::<master::config::Flags>(argv)?;
+    start(argv, || Prepared::master(argv), run_master)
+}
+
+fn run_master(argv: &[String], prepared: Prepared) -> Result<(), Failure> {
+    let (flags, origins, mut notes) =
+        MASTER.parse_text::<master::Flags>(argv, Some(&prepared.config))?;
+    notes.warnings.extend(prepared.warnings);
     let has_ui = flags.web_ui;
     let mut config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
     let filter = start_logging(&notes)?;
     config.flags.extend(notes.values);
+    config.config_file = notes.config.map(Into::into);
+    config.start = prepared.start.unwrap_or_default();
+    config.flag_parser = Some(cli::FLAG_PARSER);
     for exposure in config.exposures() {
         tracing::warn!("{exposure}");
     }
@@ -148,8 +159,22 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
     telemetry::use_queue(&agent::DROPPED_LOG_LINES);
     // Tasks of all users pass through the agent's directories. Private files get explicit modes.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let (flags, origins, notes) = agent_flags(argv)?;
+    let prepare = || {
+        let runtime = runtime(&mut Builder::new_current_thread())?;
+        let prepared = runtime.block_on(Prepared::agent(argv));
+        // A lookup of a master's name may still be blocked.
+        runtime.shutdown_background();
+        prepared
+    };
+    start(argv, prepare, run_agent)
+}
+
+fn run_agent(argv: &[String], prepared: Prepared) -> Result<(), Failure> {
+    let (flags, origins, mut notes) =
+        AGENT.parse_text::<agent::Flags>(argv, Some(&prepared.config))?;
+    notes.warnings.extend(prepared.warnings);
     let mut config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
+    config.start = prepared.start;
     let filter = start_logging(&notes)?;
     config.flags.extend(notes.values);
     let verbosity = config.verbosity.clone();
@@ -170,28 +195,30 @@ fn serve<T>(runtime: Runtime, server: impl Future<Output = T>) -> T {
     result
 }
 
-/// Parses an agent's flags. A joined agent first updates the shared settings in its config file.
-fn agent_flags(argv: &[String]) -> Result<(agent::Flags, Origins, Notes), Failure> {
-    let (flags, origins, mut notes) = AGENT.parse_with_notes(argv)?;
-    if let Some(path) = &notes.config {
-        let runtime = runtime(&mut Builder::new_current_thread())?;
-        let updated = runtime.block_on(cli::update_shared_settings(path, &flags));
-        // A lookup of a master's name may still be blocked.
-        runtime.shutdown_background();
-        match updated {
-            Ok(Some(changes)) => {
-                let (flags, origins, mut notes) = AGENT.parse_with_notes(argv)?;
-                notes.warnings.push(format!("updated the shared settings in {path}: {changes}"));
-                return Ok((flags, origins, notes));
-            }
-            Ok(None) => {}
-            Err(reason) => notes.warnings.push(format!(
-                "cannot update the shared settings, so those in {path} apply until the next \
-                 start: {reason}"
-            )),
-        }
+/// Runs a master or an agent. If it cannot start with new shared settings, the program executes
+/// itself again, which releases its ports, locks and threads, and then takes the previous ones.
+fn start(
+    argv: &[String],
+    prepare: impl FnOnce() -> Result<Prepared, Failure>,
+    run: fn(&[String], Prepared) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let only_prints = argv.iter().any(|it| ["--help", "-h", "--version"].contains(&it.as_str()));
+    let prepared = if only_prints { Prepared::default() } else { prepare()? };
+    let attempt = prepared.start.clone().unwrap_or_default();
+    let result = run(argv, prepared);
+    let mut words = std::env::args_os();
+    // The origin would name the config file, which does not have the cluster's settings.
+    let error = result.as_ref().err().and_then(|it| it.text().split(" (from ").next());
+    if attempt.end(error.map(|it| it.trim_start_matches("master: ").trim_start_matches("agent: ")))
+        && let (Ok(program), Some(name)) = (std::env::current_exe(), words.next())
+    {
+        telemetry::finish("");
+        let error = Command::new(program).arg0(name).args(words).exec();
+        return Err(Failure::Refused(format!(
+            "cannot restart with the previous settings: {error}"
+        )));
     }
-    Ok((flags, origins, notes))
+    result
 }
 
 /// Stops the tasks of the agent with these flags. The unit `holdfast-tasks` runs it at shutdown.

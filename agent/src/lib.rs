@@ -46,9 +46,9 @@ use std::time::{Duration, SystemTime};
 
 use agent_core as core;
 use agent_storage as storage;
-use futures::future::BoxFuture;
+use edge::settings::Start;
+use futures::future::{BoxFuture, OptionFuture};
 use thiserror::Error;
-use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -234,8 +234,7 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
     }
     let listen = config.listen.to_string();
     let listen_error = |source| RunError::Listen { address: listen.clone(), source };
-    let listener = TcpListener::bind((config.listen.host.as_str(), config.listen.port)).await;
-    let listener = listener.map_err(listen_error)?;
+    let listener = tls::connect::listen(&listen).await.map_err(listen_error)?;
     let bound = listener.local_addr().map_err(listen_error)?;
     let config = with_bound_port(config, bound.port());
     info!(listen = %config.listen, advertise = %config.advertise, "agent starts");
@@ -251,8 +250,9 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
     let (stop, stopped) = watch::channel(false);
     let (driver_tx, driver_rx) = watch::channel(None);
     let progress = Arc::<Progress>::default();
+    let applied = config.start.as_ref().map(|it| &it.applied);
     let principals =
-        PrincipalSync::open(&config.work_dir, config.access.authenticator.principals());
+        PrincipalSync::open(&config.work_dir, config.access.authenticator.principals(), applied);
     let server = Arc::new(http::Server {
         driver: driver_rx,
         flags: config.flags.clone(),
@@ -323,6 +323,7 @@ async fn serve_orders(
         .map_err(|source| RunError::io(&config.images.store_dir, source))?;
     let driver = Driver::start(recovered, SupervisorCommand::current_exe())
         .map_err(|source| RunError::io(&work_dir, source))?;
+    OptionFuture::from(config.start.as_ref().map(Start::confirm)).await;
     let mut handle = driver.handle();
     handle.names = names;
     handle.principals = Some(principals);

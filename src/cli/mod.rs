@@ -35,9 +35,10 @@ pub(crate) use listing::Listing;
 pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
-pub(crate) use self::commands::init::join::update_shared_settings;
+pub(crate) use self::commands::init::overlay::FLAG_PARSER;
+pub(crate) use self::commands::init::shared_lines::{Prepared, update_shared_settings};
 use self::commands::{
-    agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
+    agent, apply, audit, auth, backup, ca, completion, context, debug, doctor, events, explain,
     framework, help, import, init, maintenance, manual, operation, principal, purge, quota,
     recover, reservation, restore, role, secret, server, service, snapshot, status, task, team,
     token, top, volume, weight,
@@ -102,9 +103,19 @@ enum Command {
         #[command(subcommand)]
         command: token::Command,
     },
-    /// Make this host an agent, or give its agent a new address
+    /// Rotate and export the cluster's certificate authorities
+    Ca {
+        #[command(subcommand)]
+        command: ca::Command,
+    },
+    /// Make this host an agent or a master, or give its agent a new address
     #[command(after_help = "Example: holdfast join 10.0.0.1 --token TOKEN")]
     Join(init::join::Join),
+    /// Set, unset and list the flags that all masters or agents share
+    Settings {
+        #[command(subcommand)]
+        command: commands::settings::Command,
+    },
     /// Show the masters' roles and digests, and a summary of the agents
     #[command(after_help = "Example: holdfast status --watch")]
     Status(Watch),
@@ -234,7 +245,7 @@ enum Command {
         #[command(subcommand)]
         command: audit::Command,
     },
-    /// Create, list, rotate and delete the principals of teams
+    /// Manage the principals of teams and frameworks
     Principal {
         #[command(subcommand)]
         command: principal::Command,
@@ -393,8 +404,10 @@ async fn dispatch(
         }
         Command::Agent { command } => agent::run(client, output, command).await,
         Command::Init(init) => Box::pin(init::run(output, init, matches)).await,
+        Command::Ca { command } => ca::run(client, output, command).await,
         Command::Token { command } => token::run(client, output, command).await,
         Command::Join(flags) => Box::pin(init::join::run(output, flags)).await,
+        Command::Settings { command } => commands::settings::run(client, output, command).await,
         Command::Status(watch) => status::run(client, output, &watch).await,
         Command::Top(top) => top::run(client, &top).await,
         Command::Drill { command } => {

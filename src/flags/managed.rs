@@ -42,6 +42,15 @@ impl<'a> ConfigFile<'a> {
         Ok(Self { text, own: part(None)?, shared, inherited })
     }
 
+    /// Returns the lines that no shared setting would supersede.
+    pub(crate) fn edits(&self, process: Process, generated: &str) -> String {
+        let shared = self.own.keys().map(|key| (process.canonical(key), true.into())).collect();
+        let all = Self { text: self.text, own: self.own.clone(), shared, inherited: Table::new() };
+        let text = all.render(process, generated);
+        let is_edit = |line: &&str| tag(line).is_none() && self.text.lines().any(|it| it == *line);
+        Vec::from_iter(text.lines().filter(is_edit)).join("\n")
+    }
+
     /// Returns the text with the current `shared` and `inherited`, whose keys must be canonical.
     /// They supersede the lines that `generated` has too. The result has no key twice.
     pub(crate) fn render(&self, process: Process, generated: &str) -> String {

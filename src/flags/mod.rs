@@ -65,6 +65,18 @@ pub(crate) struct Notes {
     pub(crate) config: Option<String>,
 }
 
+/// The flags of a process as they are written.
+pub(crate) struct Unchecked {
+    pub(crate) values: BTreeMap<String, String>,
+    /// The text of the config file, which may be a pipe that cannot be read again.
+    pub(crate) config: String,
+}
+
+fn environment() -> Environment {
+    let variables = std::env::vars_os();
+    variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect()
+}
+
 /// A command that takes its flags from all sources.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Process {
@@ -120,9 +132,29 @@ impl Process {
         self,
         argv: &[String],
     ) -> Result<(F, Origins, Notes), Failure> {
-        let variables = std::env::vars_os();
-        let named = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
-        self.parse_with(argv, &named.collect())
+        self.parse_text(argv, None)
+    }
+
+    /// Like [`Self::parse_with_notes`], with `config` in place of the text of the config file.
+    pub(crate) fn parse_text<F: Args>(
+        self,
+        argv: &[String],
+        config: Option<&str>,
+    ) -> Result<(F, Origins, Notes), Failure> {
+        self.parse_sources(argv, &environment(), config)
+    }
+
+    /// Collects the values of the flags without checking them.
+    pub(crate) fn peek<F: Args>(
+        self,
+        argv: &[String],
+        config: Option<&str>,
+    ) -> Result<Unchecked, Failure> {
+        let command = self.command::<F>();
+        let settings = Settings::read(&command, self.daemon(), argv, &environment(), config)
+            .map_err(|reason| Failure::Usage(format!("{}: {reason}", self.name)))?;
+        let values = settings.all.into_iter().map(|it| (it.name, it.value)).collect();
+        Ok(Unchecked { values, config: settings.text })
     }
 
     /// Parses flags for another process, without this one's environment. Also returns the warnings.
@@ -143,7 +175,7 @@ impl Process {
         command: &Command,
         table: toml::Table,
     ) -> Result<Vec<String>, String> {
-        let mut settings = Settings::read(command, self.daemon(), &[], &Environment::new())?;
+        let mut settings = Settings::read(command, self.daemon(), &[], &Environment::new(), None)?;
         settings.read_table(self.name, table)?;
         let all = settings.all.iter();
         let all = all.filter(|it| !value::names_file(settings.argument(&it.name), &it.value));
@@ -155,6 +187,15 @@ impl Process {
         argv: &[String],
         environment: &Environment,
     ) -> Result<(F, Origins, Notes), Failure> {
+        self.parse_sources(argv, environment, None)
+    }
+
+    fn parse_sources<F: Args>(
+        self,
+        argv: &[String],
+        environment: &Environment,
+        config: Option<&str>,
+    ) -> Result<(F, Origins, Notes), Failure> {
         let command = self.command::<F>().no_binary_name(true);
         if self.daemon().is_some() && argv.iter().any(|word| word == "--version") {
             return Err(Failure::Help(format!("holdfast {}\n", env!("CARGO_PKG_VERSION"))));
@@ -163,7 +204,7 @@ impl Process {
         let (words, origins, notes) = match argv.iter().find(|it| *it == "--help" || *it == "-h") {
             Some(help) => (vec![help.clone()], Origins::default(), Notes::default()),
             None => self
-                .merge(&command, argv, environment)
+                .merge(&command, argv, environment, config)
                 .map_err(|reason| Failure::Usage(format!("{}: {reason}", self.name)))?,
         };
         match command.try_get_matches_from(words).and_then(|it| F::from_arg_matches(&it)) {
@@ -181,8 +222,9 @@ impl Process {
         command: &Command,
         argv: &[String],
         environment: &Environment,
+        config: Option<&str>,
     ) -> Result<(Vec<String>, Origins, Notes), String> {
-        let mut settings = Settings::read(command, self.daemon(), argv, environment)?;
+        let mut settings = Settings::read(command, self.daemon(), argv, environment, config)?;
         let notes = self.daemon().map(|daemon| daemon.translate(&mut settings, environment));
         let notes = notes.transpose()?.unwrap_or_default();
         let (mut words, mut origins) = (Vec::new(), Origins::default());

@@ -41,22 +41,32 @@ pub(super) struct Settings<'a> {
     /// The arguments that are left for clap to parse or to reject.
     pub(super) rest: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// The text of the config file.
+    pub(super) text: String,
 }
 
 impl<'a> Settings<'a> {
-    /// Reads all sources in their order of precedence.
+    /// Reads all sources in their order of precedence. `config` replaces the text of the file.
     pub(super) fn read(
         command: &'a Command,
         daemon: Option<Daemon>,
         argv: &[String],
         environment: &Environment,
+        config: Option<&str>,
     ) -> Result<Self, String> {
-        let mut settings =
-            Self { command, daemon, all: Vec::new(), rest: Vec::new(), warnings: Vec::new() };
+        let mut settings = Self {
+            command,
+            daemon,
+            all: Vec::new(),
+            rest: Vec::new(),
+            warnings: Vec::new(),
+            text: String::new(),
+        };
         settings.read_arguments(argv)?;
         settings.read_environment(OWN_PREFIX, environment)?;
         let path = settings.config_path();
-        let text = path.as_ref().map(input::read_file).transpose();
+        let text = config.map(|it| Ok(it.to_owned()));
+        let text = text.or_else(|| path.as_ref().map(input::read_file)).transpose();
         let path = path.unwrap_or_default();
         let text = text.map_err(|error| format!("--config {path}: {error}"))?.unwrap_or_default();
         let file = ConfigFile::parse(&text).map_err(|it| format!("--config {path}: {it}"))?;
@@ -66,7 +76,7 @@ impl<'a> Settings<'a> {
         }
         settings.read_table(&path, file.shared)?;
         settings.read_table(&path, file.inherited)?;
-        Ok(settings)
+        Ok(Self { text, ..settings })
     }
 
     pub(super) fn config_path(&self) -> Option<String> {

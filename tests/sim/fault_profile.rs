@@ -27,6 +27,7 @@ pub(crate) struct ClusterSize {
     /// Whether an operator moves volumes and instances.
     pub(crate) has_moves: bool,
     pub(crate) has_declarers: bool,
+    pub(crate) has_administrator: bool,
     /// The number of runners of live drills.
     pub(crate) drillers: usize,
 }
@@ -197,6 +198,7 @@ impl FaultProfile {
                 has_services: false,
                 has_moves: false,
                 has_declarers: false,
+                has_administrator: false,
                 drillers: 0,
             },
             duration: Duration::from_secs(6),
@@ -237,6 +239,7 @@ impl FaultProfile {
         // The drains of a mover would take their reservations along.
         let wants_declarers = seed % 10 == 3 || std::env::var_os("SIM_DESIRED").is_some();
         profile.size.has_declarers = wants_declarers && !profile.size.has_moves;
+        profile.size.has_administrator = seed % 20 == 19;
         if seed % 20 == 8 || std::env::var_os("SIM_DRILLS").is_some() {
             profile.size.drillers = 2;
         }
@@ -284,6 +287,7 @@ impl FaultProfile {
                 has_services: false,
                 has_moves: false,
                 has_declarers: false,
+                has_administrator: false,
                 drillers: 0,
             },
             duration: Duration::ZERO,

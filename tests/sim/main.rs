@@ -119,6 +119,14 @@ fn drills() {
     seeds::assert_covered(&runs, &["drills Passed", "drills Expired"]);
 }
 
+/// Runs a seed in which shared settings and a framework's principal change.
+#[test]
+fn administration() {
+    let runs = seeds::run([19], 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &["administration"]);
+}
+
 /// Checks that a seed produces the same trace in two processes, so that no real clock, hash order,
 /// thread or unseeded random number affects a run.
 #[test]

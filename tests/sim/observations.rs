@@ -10,6 +10,7 @@ use resources::types::id::{OperationId, Seq, Term};
 use crate::checks::Violation;
 use crate::checks::moves::MoveObservations;
 use crate::checks::services::ServiceObservations;
+use crate::clients::administrator::AdminObservations;
 use crate::clients::driller::DrillObservations;
 use crate::clients::leadership_probe::DualLeaders;
 use crate::routine::Routine;
@@ -54,6 +55,7 @@ pub(crate) struct Observations {
     pub(crate) services: ServiceObservations,
     pub(crate) moves: MoveObservations,
     pub(crate) drills: DrillObservations,
+    pub(crate) admin: AdminObservations,
     /// Set in the scenario of routine operations.
     pub(crate) routine: Option<Routine>,
     /// The events of the current step, for the trace.

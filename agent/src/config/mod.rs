@@ -289,6 +289,8 @@ pub struct Config {
     pub log_file: Option<PathBuf>,
     /// The log level, adjustable at run time.
     pub verbosity: Verbosity,
+    /// The shared settings of this start, if the agent fetches them.
+    pub start: Option<edge::settings::Start>,
 }
 
 /// Executor timeouts and recovery mode.
@@ -411,6 +413,7 @@ impl Flags {
             ignored_flags,
             log_file: self.external_log_file.filter(|path| !path.is_empty()).map(PathBuf::from),
             verbosity: Verbosity::default(),
+            start: None,
         })
     }
 

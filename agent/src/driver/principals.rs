@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use agent_protocol::account::Accounts;
+use agent_protocol::settings::Applied;
 use edge::auth::Principals;
 use proto::holdfast::agent::access_report::Exec;
 use proto::holdfast::agent::principal_service_client::PrincipalServiceClient;
@@ -92,19 +93,26 @@ impl Stored {
 pub(crate) struct PrincipalSync {
     principals: Principals,
     stored: watch::Sender<Stored>,
+    /// The agent's shared settings as JSON, which each session reports.
+    settings: String,
     /// Locked during a write.
     file: parking_lot::Mutex<PathBuf>,
 }
 
 impl PrincipalSync {
     /// Loads the file. Without a usable one, no account is accepted until a leader sends them.
-    pub(crate) fn open(work_dir: &Path, principals: &Principals) -> Arc<Self> {
+    pub(crate) fn open(
+        work_dir: &Path,
+        principals: &Principals,
+        applied: Option<&Applied>,
+    ) -> Arc<Self> {
         let file = work_dir.join(FILE);
         let stored: Stored =
             serde_json::from_slice(&fs::read(&file).unwrap_or_default()).unwrap_or_default();
         stored.publish(principals);
         let (principals, stored) = (principals.clone(), watch::Sender::new(stored));
-        Arc::new(Self { principals, stored, file: file.into() })
+        let settings = applied.map(|it| serde_json::json!(it).to_string()).unwrap_or_default();
+        Arc::new(Self { principals, stored, settings, file: file.into() })
     }
 
     /// Queues a record for the audit log.
@@ -143,7 +151,8 @@ impl PrincipalSync {
     async fn watch(self: &Arc<Self>, link: &Link) -> Result<(), Status> {
         let version = self.stored.borrow().accounts.version;
         let run_rules = self.stored.borrow().run_rules.clone();
-        let mut request = Request::new(PrincipalsRequest { version, run_rules });
+        let mut request =
+            Request::new(PrincipalsRequest { version, run_rules, settings: self.settings.clone() });
         link.add_token(&mut request);
         let mut client = PrincipalServiceClient::new(link.channel.clone());
         let mut updates = client.watch(request).await?.into_inner();
@@ -207,13 +216,14 @@ mod tests {
             updated_at: Default::default(),
             is_restored: true,
             more_roles: [].into(),
+            file_secret: None,
         };
         let backup = Accounts { by_name: [(name.clone(), account)].into(), ..Accounts::default() };
         let mut later = backup.clone();
         later.revoke("d1");
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("meta")).unwrap();
-        let sync = PrincipalSync::open(dir.path(), &Principals::default());
+        let sync = PrincipalSync::open(dir.path(), &Principals::default(), None);
         sync.stored.send_modify(|it| it.update(later.clone()));
         let (source, description) = Default::default();
         sync.record(ExecRecord {
@@ -226,8 +236,9 @@ mod tests {
         .await;
 
         let principals = Principals::default();
-        let mut stored =
-            PrincipalSync::open(dir.path(), &principals).stored.send_replace(Stored::default());
+        let mut stored = PrincipalSync::open(dir.path(), &principals, None)
+            .stored
+            .send_replace(Stored::default());
         assert_eq!(*principals.accounts(), later);
         stored.update(backup);
         assert_eq!(stored.accounts.by_name[&name].digest, None);

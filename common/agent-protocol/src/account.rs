@@ -43,6 +43,13 @@ pub enum Rights {
     Deleted,
     /// Runs live drills, with canaries in this role. Agents never get this variant.
     Drill(Role),
+    /// Runs a framework. Agents never get this variant.
+    Framework {
+        /// The roles in which it may subscribe, reserve and create volumes.
+        roles: BTreeSet<Role>,
+        /// The Unix users as which it may run tasks.
+        users: BTreeSet<String>,
+    },
 }
 
 impl Rights {
@@ -51,7 +58,7 @@ impl Rights {
     pub const fn role(&self) -> Option<&Role> {
         match self {
             Self::Team(role) | Self::ReadOnly(role) | Self::Drill(role) => Some(role),
-            Self::Admin | Self::Deleted => None,
+            Self::Admin | Self::Deleted | Self::Framework { .. } => None,
         }
     }
 }
@@ -64,8 +71,22 @@ impl fmt::Display for Rights {
             Self::ReadOnly(role) => write!(f, "for role {role}, read-only"),
             Self::Deleted => f.write_str("without rights"),
             Self::Drill(_) => f.write_str("for live drills"),
+            Self::Framework { roles, users } => {
+                let roles = Vec::from_iter(roles.iter().map(Role::as_str)).join(",");
+                let users = Vec::from_iter(users.iter().cloned()).join(",");
+                write!(f, "for a framework with roles {roles} and users {users}")
+            }
         }
     }
+}
+
+/// The state of an entry in the masters' credentials file that an account has taken over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileSecret {
+    /// It is the account's secret.
+    Valid,
+    /// The account was rotated or deleted.
+    Revoked,
 }
 
 /// One principal.
@@ -83,6 +104,9 @@ pub struct Account {
     /// Further roles in which it has the same rights. An agent of 0.3.0 ignores them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub more_roles: BTreeSet<Role>,
+    /// Set if it takes the place of a principal from `holdfast init framework`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file_secret: Option<FileSecret>,
 }
 
 impl Account {
@@ -140,19 +164,26 @@ impl Accounts {
     }
 
     /// Returns whether the masters refuse an account until the restore is finished. That takes an
-    /// administrator, so those are exempt.
+    /// administrator, so those are exempt. So are frameworks, which would lose their tasks at the
+    /// failover timeout.
     #[must_use]
     pub fn is_suspended(&self, account: &Account) -> bool {
-        self.is_restore_open && account.is_restored && account.rights != Rights::Admin
+        self.is_restore_open
+            && account.is_restored
+            && !matches!(account.rights, Rights::Admin | Rights::Framework { .. })
     }
 
-    /// Returns the copy for agents. A drill needs no rights there, and an agent of 0.4.0 could not
-    /// decode them. The digest stays, so that an agent can still report a lost revocation.
+    /// Returns the copy for agents. Drills and frameworks need no rights there, and older agents
+    /// could not decode them. The digest stays, so that an agent can report a lost revocation.
     #[must_use]
     pub fn for_agents(&self) -> Self {
         let mut copy = self.clone();
-        let drills = copy.by_name.values_mut().filter(|it| matches!(it.rights, Rights::Drill(_)));
-        drills.for_each(|it| it.rights = Rights::Deleted);
+        for account in copy.by_name.values_mut() {
+            account.file_secret = None;
+            if matches!(account.rights, Rights::Drill(_) | Rights::Framework { .. }) {
+                account.rights = Rights::Deleted;
+            }
+        }
         copy
     }
 

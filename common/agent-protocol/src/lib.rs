@@ -5,6 +5,7 @@
 //! - `backup`: messages about the backups that agents store and restore
 //! - `copy`: the stamps that tell the copies of a volume apart
 //! - `message`: messages between master and agent
+//! - `settings`: the flags that hosts share
 //! - `team`: the Unix users, backup directory and share of each team
 //! - `transfer`: messages about the volumes that agents copy for a move
 //! - `disk`: disks that have failed
@@ -24,6 +25,7 @@ pub mod copy;
 pub mod disk;
 pub mod heartbeat;
 pub mod message;
+pub mod settings;
 pub mod team;
 pub mod transfer;
 pub mod usage;

@@ -116,6 +116,12 @@ pub enum Kind {
     DrillFailed,
     /// No live drill has passed within its schedule.
     DrillOverdue,
+    /// A rotation of the certificate authorities is unfinished.
+    CaRotation,
+    /// A host must be restarted to use the shared settings.
+    RestartPending,
+    /// A host cannot use the shared settings, and runs with its previous ones.
+    SettingsFailed,
 }
 
 /// The part of the cluster that a finding is about.

@@ -9,7 +9,7 @@ use schema::routes::{self, Endpoint};
 use schema::{
     AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DrainStatus,
     DrillResults, Fitness, Found, Leader, MasterSettings, Member, MoveStatus, Remedy, RemedyTopic,
-    Row, SecretKeys, Server, ServiceStatus, Steps, VolumeRow,
+    Row, SecretKeys, Server, ServiceStatus, SharedSettings, Steps, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -104,6 +104,7 @@ pub struct Survey {
     pub(crate) fitness: BTreeMap<u64, Fitness>,
     /// The settings of the members that report them, by id.
     pub(crate) settings: BTreeMap<u64, MasterSettings>,
+    pub(crate) shared_settings: SharedSettings,
     pub(crate) drills: DrillResults,
     pub(crate) diagnostics: Diagnostics,
     /// `None` if they could not be read.
@@ -152,6 +153,7 @@ impl Survey {
             Box::pin(self.read_cluster(source)).await;
             Box::pin(self.read_backups(source)).await;
             Box::pin(self.read_drills(source)).await;
+            Box::pin(self.read_shared_settings(source)).await;
         }
     }
 
@@ -200,9 +202,6 @@ impl Survey {
                 masters.insert(server.id, master.address.clone());
             }
         }
-        if masters.len() < 2 {
-            return;
-        }
         let reads: Vec<_> =
             masters.values().map(|it| get(source, Some(it), routes::get_settings())).collect();
         for (answer, id) in join_all(reads).await.into_iter().zip(masters.keys()) {
@@ -212,6 +211,14 @@ impl Survey {
                 let found = self.take(Subject::Masters, &what, answer);
                 self.settings.extend(found.map(|it| (*id, it)));
             }
+        }
+    }
+
+    async fn read_shared_settings(&mut self, source: &impl Source) {
+        if self.settings.values().any(|it| it.stored_version > Some(0)) {
+            let read = get(source, None, routes::list_shared_settings()).await;
+            let found = self.take(Subject::Agents, "the agents' settings", read);
+            self.shared_settings = found.unwrap_or_default();
         }
     }
 

@@ -12,6 +12,7 @@
 //! - `address`: `host:port` addresses
 //! - `verbosity`: temporary changes of the log level
 //! - `flag_value`: flags that take either inline JSON or a file path
+//! - `settings`: a host's copy of the cluster's settings, and the return to its previous ones
 //! - `input`: files and values as people write them
 
 pub mod address;
@@ -26,6 +27,7 @@ pub mod keepalive;
 pub mod libprocess;
 pub mod media;
 pub mod prometheus;
+pub mod settings;
 pub mod system;
 pub mod timeouts;
 pub mod verbosity;

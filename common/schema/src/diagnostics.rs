@@ -14,6 +14,12 @@ pub struct MasterSettings {
     /// The effective value of each flag, for comparison with other masters. A path or an address is
     /// `set` or `unset`. ACLs, hosts and the names of principals are digests. Secrets are left out.
     pub values: BTreeMap<String, String>,
+    /// The version of the shared settings that it has stored for its next start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored_version: Option<u64>,
+    /// The shared settings that it does not use yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending: Option<crate::PendingSettings>,
 }
 
 /// The certificate that a process presents.
@@ -71,6 +77,9 @@ versioned! {
         /// gone.
         #[serde(default)]
         pub last_copies: Vec<Remedy>,
+        /// The phase of an unfinished rotation of the certificate authorities.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub ca_rotation: Option<String>,
     }
 }
 

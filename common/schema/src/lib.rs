@@ -4,6 +4,7 @@
 //! - `outcome.rs`: errors and dry runs, which many routes share
 //! - `events.rs`: the lines of the event stream
 //! - `desired.rs`: the desired state of volumes and reservations
+//! - `settings.rs`: the flags that hosts share
 //! - `advice.rs`: the steps that end a fault
 //! - `servers/`, `agents/`, `inventory.rs`, `operations.rs`, `jobs/`, `services/`,
 //!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
@@ -98,6 +99,7 @@ mod search;
 mod security;
 mod servers;
 mod services;
+mod settings;
 
 use forms::resource;
 
@@ -118,3 +120,4 @@ pub use crate::search::*;
 pub use crate::security::*;
 pub use crate::servers::*;
 pub use crate::services::*;
+pub use crate::settings::*;

@@ -170,6 +170,9 @@ versioned! {
         /// Whether it may only run live drills. Its `access` is then `team`.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub drill: bool,
+        /// The rights of a framework's principal. Its `access` is then `acls`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub framework: Option<FrameworkRights>,
     }
 
     /// A new principal, with one of `role`, `admin` and `drill`. The client generates the secret,
@@ -194,6 +197,35 @@ versioned! {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub drill: bool,
     }
+}
+
+/// The rights of a framework's principal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct FrameworkRights {
+    /// The roles in which it may subscribe, reserve and create volumes.
+    pub roles: Vec<String>,
+    /// The Unix users as which it may run tasks.
+    pub users: Vec<String>,
+    /// Whether a driver of libmesos can authenticate with its secret.
+    pub libmesos: bool,
+}
+
+/// A change to a framework's principal. With `roles`, `users` and `secret` it is created. Without
+/// `secret` its rights change, and with only `secret` that is replaced.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+#[serde(deny_unknown_fields)]
+pub struct SetFrameworkPrincipal {
+    /// All its roles.
+    pub roles: Option<Vec<String>>,
+    /// All its Unix users.
+    pub users: Option<Vec<String>>,
+    /// From 22 to 256 characters, with at least 128 random bits.
+    pub secret: Option<String>,
+    /// Whether the masters keep `secret` encrypted for libmesos, and not only its digest.
+    #[serde(default)]
+    pub libmesos: bool,
 }
 
 /// The new secret of a principal.

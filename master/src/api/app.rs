@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use agent_protocol::settings::Applied;
 use edge::capacity::Budget;
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
-use resources::types::id::{OperationId, Principal, Term};
+use resources::types::id::{AgentId, OperationId, Principal, Term};
 use tokio::sync::Notify;
 
 use super::render::feed::Feed;
@@ -23,6 +24,7 @@ use super::request::forward::{self, Forwarder};
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
 use super::request::tickets::Tickets;
 use crate::auth::{Realm, Revocation, Viewer};
+use crate::authorities;
 use crate::config::Config;
 use crate::diagnostics::SnapshotReport;
 use crate::fitness::Monitor;
@@ -40,6 +42,8 @@ const BUDGET_BYTES: usize = 640 << 20;
 pub(crate) struct App {
     pub(super) handle: Handle,
     pub(super) config: Arc<Config>,
+    /// `None` unless the cluster is self-managed.
+    pub(super) authorities: Option<Arc<authorities::Manager>>,
     pub(super) budget: Arc<Budget>,
     pub(super) pacing: Pacing,
     pub(super) leader_watch: LeaderWatch,
@@ -54,8 +58,20 @@ pub(crate) struct App {
     pub(super) audit_buffer: Arc<AuditBuffer>,
     pub(super) catalog: tokio::sync::Mutex<Catalog>,
     pub(super) tickets: Tickets,
+    pub(super) settings: SettingsState,
     pub(super) snapshots: Arc<Mutex<SnapshotReport>>,
     pub(super) started: Instant,
+}
+
+/// This master's part in the shared settings.
+#[derive(Default)]
+pub(super) struct SettingsState {
+    /// The report of each agent with a session here. `None` if it does not fetch the settings.
+    pub(super) agents: Mutex<BTreeMap<AgentId, Arc<Option<Applied>>>>,
+    /// Held from the check of a change to its commit, because flags depend on each other.
+    pub(super) changing: tokio::sync::Mutex<()>,
+    /// Held while the local copy is written.
+    pub(super) storing: Arc<Mutex<()>>,
 }
 
 /// The link between the scheduler of services and the request handlers.
@@ -83,6 +99,7 @@ impl App {
                 Arc::new(move |term| node.was_transferred(term)),
                 config.identities.public.clone(),
             ),
+            authorities: config.certificate_manager(),
             fitness: Monitor::new(handle.clone()),
             feed: Feed::new(handle.clone(), config.subscribers_max),
             handle,
@@ -96,6 +113,7 @@ impl App {
             audit_buffer: Arc::default(),
             catalog: tokio::sync::Mutex::default(),
             tickets: Tickets::default(),
+            settings: SettingsState::default(),
             snapshots: Arc::default(),
             started: Instant::now(),
         }
@@ -163,6 +181,8 @@ impl App {
         let mut secrets = view.iter().flat_map(|view| view.state.secrets().versions()).peekable();
         let needs_keys = self.config.secrets_key.is_some() || secrets.peek().is_some();
         let error = keys.check(secrets).err().filter(|_| needs_keys);
+        let mut drivers = view.iter().flat_map(|view| view.state.driver_secrets());
+        let error = error.or_else(|| drivers.find_map(|(id, it)| keys.decrypt(id, it).err()));
         schema::SecretKeys { key_ids: keys.ids().cloned().collect(), error }
     }
 

@@ -249,6 +249,8 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ListElections => respond::json(request, &app.elections.list(&app.handle)),
         Route::GetFitness => servers::fitness(app, request).await,
         Route::GetSettings => Box::pin(extension::settings::show(app, request)).await,
+        Route::ListSharedSettings => Box::pin(extension::settings::list(app, request)).await,
+        Route::ChangeSharedSettings => Box::pin(extension::settings::change(app, request)).await,
         Route::ListServers => servers::list(app, request),
         Route::AddServer => servers::change(app, request, MemberCall::Add).await,
         Route::PromoteServer => servers::change(app, request, MemberCall::Promote).await,
@@ -274,11 +276,17 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
             reader.state(&|it| join::tokens::list(app, &it.view.state, request)).await
         }
         Route::CreateToken => Box::pin(join::tokens::create(app, request)).await,
+        Route::CreateMasterToken => Box::pin(join::tokens::create_for_master(app, request)).await,
+        Route::JoinMaster => Box::pin(join::masters::join(app, request)).await,
+        Route::AdvanceJoin => Box::pin(join::promotion::advance(app, request)).await,
+        Route::GetCa => Box::pin(join::ca::status(app, request)).await,
+        Route::RotateCa => Box::pin(join::ca::rotate(app, request)).await,
+        Route::IssueCertificate => Box::pin(join::ca::issue(app, request)).await,
         Route::RevokeToken => Box::pin(join::tokens::revoke(app, request, id)).await,
         Route::GetAuthorities => join::hosts::authorities(app, request).await,
         Route::JoinAgent => Box::pin(join::hosts::join(app, request)).await,
         Route::RenewCertificate => Box::pin(join::hosts::renew(app, request)).await,
-        Route::GetAgentSettings => Box::pin(join::hosts::settings(app, request)).await,
+        Route::GetAgentSettings => Box::pin(extension::settings::for_agent(app, request)).await,
         Route::ListReservations => {
             inventory::reservations(app, request, request.consistency()?).await
         }
@@ -334,6 +342,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ListPrincipals => reader.state(&|it| principals::list(app, it.view, request)).await,
         Route::CreatePrincipal => Box::pin(principals::create(app, request)).await,
         Route::RotatePrincipal => Box::pin(principals::rotate(app, request, id)).await,
+        Route::SetFrameworkPrincipal => Box::pin(acls::frameworks::set(app, request, id)).await,
         Route::DeletePrincipal => Box::pin(principals::delete(app, request, id)).await,
         Route::ListTeams => reader.state(&|it| teams::list(app, it.view, request)).await,
         Route::SetTeam => Box::pin(teams::set(app, request)).await,

@@ -21,7 +21,7 @@ use crate::leader::{Consistency, View};
 use crate::state;
 use crate::state::command::{KeyDetails, level};
 
-/// Returns whether a route's handler depends on the state. No body of these has a secret's value,
+/// Returns whether a route's handler depends on the state. No body of these has a chosen secret,
 /// which its digest would expose to guessing.
 const fn is_planned(route: Route) -> bool {
     matches!(
@@ -32,6 +32,7 @@ const fn is_planned(route: Route) -> bool {
             | Route::ReconcileAgent
             | Route::KillTask
             | Route::SetTeam
+            | Route::SetFrameworkPrincipal
             | Route::EditService
             | Route::RevertService
             | Route::ScaleService
@@ -106,7 +107,7 @@ pub(super) async fn first_result(
         (Route::StartDrain, _) => {
             drains::repeated(app, &view, request, &body, view.now.since(entry.clock)).map(accepted)
         }
-        (Route::KillTask, _) => Ok(respond::done()),
+        (Route::KillTask | Route::SetFrameworkPrincipal, _) => Ok(respond::done()),
         (_, response @ state::Response::Service(_)) => {
             respond::json(request, &services::write::result(app, request, id, response, false)?)
         }

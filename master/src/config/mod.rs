@@ -46,6 +46,7 @@ pub use edge::address::{Address, InvalidAddress};
 pub use flags::Flags;
 pub use ignored::IgnoredFlags;
 pub use join::{InvalidJoin, Join};
+pub use shared::{FlagParser, InitFiles};
 
 /// Offset of the default peer port from the public port.
 const PEER_PORT_OFFSET: u16 = 1000;
@@ -86,6 +87,12 @@ pub struct Config {
     pub join: Option<Join>,
     /// The member whose place this master takes when it joins.
     pub replaces: Option<MasterId>,
+    /// The path of `--config`, if any.
+    pub config_file: Option<PathBuf>,
+    /// The shared settings of this start.
+    pub start: edge::settings::Start,
+    /// Without it, the shared settings can be neither listed nor changed.
+    pub flag_parser: Option<FlagParser>,
     /// Data directory.
     pub work_dir: PathBuf,
     /// TLS certificates and trusted authorities.
@@ -325,6 +332,9 @@ impl Flags {
             subscribers_max: self.watching.max_operator_event_stream_subscribers,
             log_file: self.watching.external_log_file,
             verbosity: Verbosity::default(),
+            config_file: None,
+            start: Default::default(),
+            flag_parser: None,
             work_dir: self.work_dir,
             heartbeat: self.heartbeat_interval,
             election_timeout: self.election_timeout,

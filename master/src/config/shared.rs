@@ -8,6 +8,25 @@ use resources::resource::quantity::Quantities;
 use sha2::{Digest as _, Sha256};
 
 use super::Config;
+use crate::state::cluster::settings::SharedFlags;
+
+/// The texts that hold the shared flags of `holdfast init`.
+#[derive(Debug)]
+pub struct InitFiles {
+    /// This master's config file.
+    pub master: String,
+    /// `agent-settings.toml`.
+    pub agent: String,
+}
+
+/// The binary's parsers for the flags of masters and agents. No result has an inline secret.
+#[derive(Debug, Clone, Copy)]
+pub struct FlagParser {
+    /// Lists the shared flags in the files.
+    pub list: fn(&InitFiles) -> Result<SharedFlags, String>,
+    /// Checks a change on top of the files and the current flags, and makes its names canonical.
+    pub check: fn(&InitFiles, &SharedFlags, SharedFlags) -> Result<SharedFlags, String>,
+}
 
 /// The flags whose value in `/flags` has only one spelling.
 const PLAIN: &str = "agent_ping_timeout agent_removal_rate_limit agent_reregister_timeout \

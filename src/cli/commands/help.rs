@@ -17,8 +17,11 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     ("Monitor and diagnose", &["status", "top", "doctor", "events", "audit", "debug"]),
     ("Share a cluster", &["principal", "team", "auth", "role", "quota", "weight", "framework"]),
-    ("Set up a cluster", &["dev", "init", "token", "join", "import"]),
-    ("Run masters and agents", &["master", "server", "agent", "maintenance", "stop-tasks"]),
+    ("Set up a cluster", &["dev", "init", "token", "join", "ca", "import"]),
+    (
+        "Run masters and agents",
+        &["master", "server", "agent", "settings", "maintenance", "stop-tasks"],
+    ),
     ("Back up and recover the masters", &["snapshot", "restore", "recover"]),
     ("Test a cluster", &["drill", "bench"]),
     ("Use this command line", &["context", "completion", "man", "help"]),

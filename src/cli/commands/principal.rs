@@ -1,4 +1,4 @@
-//! `holdfast principal create|list|rotate|delete`.
+//! `holdfast principal create|update|list|rotate|delete`.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,10 @@ use durable::Draft;
 use edge::auth::secret_digest;
 use rand::distr::{Alphanumeric, SampleString as _};
 use reqwest::{Method, StatusCode};
-use schema::{CreatePrincipal, DryRun, PrincipalStatus, RotatePrincipal, SetTeam, build, routes};
+use schema::{
+    CreatePrincipal, DryRun, PrincipalStatus, RotatePrincipal, SetFrameworkPrincipal, SetTeam,
+    build, routes,
+};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -52,9 +55,28 @@ pub(crate) enum Command {
         /// Let it only run `holdfast drill live`
         #[arg(long, conflicts_with_all = ["role", "user", "read_only", "admin"])]
         drill: bool,
+        /// Let it only run a framework, in the roles of --role and as the users of --user
+        #[arg(long, requires = "user", conflicts_with_all = ["read_only", "admin", "drill"])]
+        framework: bool,
+        /// Let a driver of libmesos use it; the masters then keep its secret, encrypted
+        #[arg(long, requires = "framework")]
+        libmesos: bool,
         /// Write the context to this private file, which a failed command leaves as it is
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
+    },
+    /// Change the roles or users of a framework's principal, which keeps its secret
+    #[command(after_help = "Example: holdfast principal update web --role shop,ads")]
+    Update {
+        /// Name of the principal
+        name: String,
+        /// All its roles
+        #[arg(long, value_name = "ROLE,...", value_delimiter = ',')]
+        #[arg(required_unless_present = "user")]
+        role: Option<Vec<String>>,
+        /// All Unix users as which it may run tasks; may be repeated
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        user: Option<Vec<String>>,
     },
     /// List the principals and the services that they own
     #[command(after_help = "Example: holdfast principal list")]
@@ -64,6 +86,9 @@ pub(crate) enum Command {
     Rotate {
         /// Name of the principal
         name: String,
+        /// Let a framework's driver of libmesos use the new secret [default: as before]
+        #[arg(long)]
+        libmesos: bool,
         /// Write the context to this private file, which a failed command leaves as it is
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
@@ -93,7 +118,20 @@ pub(crate) async fn run(
     let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
     let secret_sha256 = secret_digest(&secret);
     let (request, principal, draft) = match command {
-        Command::Create { name, role, user, read_only, admin, drill, file } => {
+        Command::Create { name, role, user, framework: true, libmesos, file, .. } => {
+            let draft = file.as_deref().map(prepare_file).transpose()?;
+            let roles = role.map(|it| it.split(',').map(str::to_owned).collect());
+            let (users, secret) = (Some(user), Some(secret.clone()));
+            let body = build!(SetFrameworkPrincipal { roles, users, secret, libmesos });
+            (routes::set_framework_principal(&name, &body), name, draft)
+        }
+        Command::Update { name, role, user } => {
+            let body = build!(SetFrameworkPrincipal { roles: role, users: user });
+            send(client, routes::set_framework_principal(&name, &body).into()).await?;
+            let line = format!("principal {name} updated");
+            return print_result(output, &json!({"name": name}), &line);
+        }
+        Command::Create { name, role, user, read_only, admin, drill, file, .. } => {
             let draft = file.as_deref().map(prepare_file).transpose()?;
             let body =
                 build!(CreatePrincipal { name, role, read_only, admin, drill, secret_sha256 });
@@ -102,9 +140,18 @@ pub(crate) async fn run(
             }
             (routes::create_principal(&body), body.name, draft)
         }
-        Command::Rotate { name, file } => {
+        Command::Rotate { name, libmesos, file } => {
             let draft = file.as_deref().map(prepare_file).transpose()?;
-            (routes::rotate_principal(&name, &RotatePrincipal { secret_sha256 }), name, draft)
+            let all = client.get(routes::list_principals()).await?.value;
+            let old = all.into_iter().find(|it| it.name == name).and_then(|it| it.framework);
+            let request = if libmesos || old.is_some_and(|it| it.libmesos) {
+                let body =
+                    build!(SetFrameworkPrincipal { secret: Some(secret.clone()), libmesos: true });
+                routes::set_framework_principal(&name, &body)
+            } else {
+                routes::rotate_principal(&name, &RotatePrincipal { secret_sha256 })
+            };
+            (request, name, draft)
         }
         Command::List(view) => {
             let fetch = async |client: &mut Client| {
@@ -119,6 +166,19 @@ pub(crate) async fn run(
             return print_result(output, &result, &format!("principal {name} deleted"));
         }
     };
+    let credential = Credential { principal, secret };
+    set_secret(client, output, matches, request.into(), credential, draft).await
+}
+
+/// Sends the request that sets a secret, and prints or writes its context.
+async fn set_secret(
+    client: &mut Client,
+    output: Output,
+    matches: &ArgMatches,
+    request: Request,
+    Credential { principal, secret }: Credential,
+    draft: Option<Draft>,
+) -> Result<(), Failure> {
     // Built and written first, because a failure after the change would lose the secret.
     let masters = client.lasting_masters().await;
     let mut context = json!({"master": masters, "principal": principal, SECRET: secret});
@@ -132,7 +192,7 @@ pub(crate) async fn run(
         let written = file.write_all(text.as_bytes());
         written.map_err(|error| Failure::Refused(format!("--file: {error}")))?;
     }
-    send(client, request.into()).await?;
+    send(client, request).await?;
     let written = draft.map(Draft::commit);
     wait_for_followers(client, Credential { principal: principal.clone(), secret }).await;
     match written {
@@ -218,6 +278,10 @@ async fn wait_for_followers(client: &Client, credential: Credential) {
 fn list(principals: &[PrincipalStatus]) -> Listing {
     let rows = principals.iter().map(|it| {
         let updated = cell(&it.updated_at.map(time::date));
+        if let Some(own) = &it.framework {
+            let access = format!("framework as {}", own.users.join(","));
+            return row![it.name, access, own.roles.join(","), it.state, updated, ""];
+        }
         let access = if it.drill { "drill" } else { it.access.as_str() };
         row![it.name, access, cell(&it.role), it.state, updated, it.services.join(",")]
     });

@@ -73,6 +73,7 @@ pub(crate) fn check_final_state(run: &FinalState<'_>) -> Result<(), Violation> {
     checkpoints_match_the_log(run)?;
     volumes_have_their_directories(run)?;
     run.observations.drills.check(run.state)?;
+    run.observations.admin.check(run.state)?;
     if run.observations.routine.is_some() {
         // The other checks need the records of all operations, of which a restore loses some.
         return Ok(());

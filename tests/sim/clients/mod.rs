@@ -8,9 +8,11 @@
 //! - `mover.rs`: an operator who moves volumes, reservations and instances
 //! - `declarer.rs`: operators who apply the same desired states
 //! - `driller.rs`: runners of live drills
+//! - `administrator.rs`: changes shared settings and a framework's principal
 //! - `leadership_probe.rs`: looks for stale responses from a deposed leader
 //! - `probe.rs`: checks that the cluster serves requests
 
+pub(crate) mod administrator;
 pub(crate) mod declarer;
 pub(crate) mod driller;
 pub(crate) mod http;

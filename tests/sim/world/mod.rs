@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{try_join, try_join_all, try_join5};
+use futures::future::{try_join_all, try_join3, try_join5};
 use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
 use raft_test_support::disk::SimDisk;
@@ -50,7 +50,7 @@ use crate::clients::mover::Mover;
 use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
 use crate::clients::services::ServiceOperator;
-use crate::clients::{leadership_probe, operator};
+use crate::clients::{administrator, leadership_probe, operator};
 use crate::fault_profile::{ClusterSize, Fault, FaultProfile};
 use crate::nodes::agent::VolumeDirs;
 use crate::nodes::master::Masters;
@@ -329,6 +329,7 @@ impl World {
             end.push(format!("covered moves undone: {undone}"));
         }
         end.extend(observations.drills.coverage());
+        end.extend(observations.admin.coverage());
         end.push(format!("covered starts of instances: {}", observations.services.starts));
         let restarts = Some(observations.services.restarts).filter(|it| *it > 0);
         end.extend(restarts.map(|it| format!("covered restarts in place: {it}")));
@@ -398,12 +399,13 @@ fn clients(
     let names = driller::NAMES.into_iter().take(size.drillers);
     let drillers =
         names.map(|it| Driller::new(it, random.random(), shared.clone(), masters.clone()).run());
+    let admin = size.has_administrator.then(|| administrator::run(shared.clone(), masters.clone()));
     let all = try_join5(
         operators,
         schedulers,
         try_join_all(services.map(ServiceOperator::run)),
         mover,
-        try_join(declarers, try_join_all(drillers)),
+        try_join3(declarers, try_join_all(drillers), try_join_all(admin)),
     );
     sim.client(operator::MACHINE, async { all.await.map(drop) });
     let probe_context = shared.clone();

@@ -5,7 +5,7 @@
 //! - `fitness.rs`: whether each master could lead
 //! - `certificates.rs`: the certificates of masters and agents
 //! - `secrets.rs`: the masters' keys for secrets
-//! - `settings.rs`: settings that differ between masters
+//! - `settings.rs`: settings that differ between masters, or that hosts do not use yet
 //! - `drills.rs`: failed and overdue drills
 //! - `agents.rs`: agents, their disks and their drains
 //! - `volumes.rs`: volumes, their resizes and their moves

@@ -1,8 +1,11 @@
 //! Compares the masters' settings. If they differ, a failover changes how the cluster behaves.
+//! Also names the hosts that do not use the shared settings yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::manual;
+use schema::PendingSettings;
+
+use super::{listed, manual};
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
 
@@ -14,10 +17,51 @@ const RESTART: &str = "restart the changed masters one at a time";
 type Holders<'a> = BTreeMap<&'a str, Vec<String>>;
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
+    let masters = survey.settings.iter();
+    let masters =
+        masters.filter_map(|(id, it)| Some((format!("master {id}"), it.pending.as_ref()?)));
+    let agents = survey.shared_settings.pending_agents.iter();
+    let agents = agents.map(|(host, pending)| (format!("agent {host}"), pending));
+    let mut all = differences(survey);
+    all.extend(pending(&Subject::Masters, masters, "restart these masters one at a time"));
+    all.extend(pending(&Subject::Agents, agents, "restart these agents; tasks keep running"));
+    all
+}
+
+fn pending<'a>(
+    subject: &Subject,
+    hosts: impl Iterator<Item = (String, &'a PendingSettings)>,
+    restart: &str,
+) -> Vec<Finding> {
+    let (failed, waiting): (Vec<_>, Vec<_>) = hosts.partition(|(_, it)| it.error.is_some());
+    let finding = |hosts: Vec<(String, &PendingSettings)>| {
+        let (names, (first, own)) = (listed(hosts.iter().map(|it| &it.0))?, hosts.first()?);
+        let flags: BTreeSet<_> = hosts.iter().flat_map(|it| &it.1.flags).collect();
+        let flags = listed(flags.into_iter())?;
+        let (severity, kind, message, advice) = match &own.error {
+            Some(error) => (
+                Severity::Problem,
+                Kind::SettingsFailed,
+                format!("{names} could not use the new settings ({flags}); {first}: {error}"),
+                "the previous settings apply; correct the setting with `holdfast settings`, or \
+                 repair the host and restart it",
+            ),
+            None => {
+                let message = format!("new settings ({flags}) await a restart of {names}");
+                (Severity::Warning, Kind::RestartPending, message, restart)
+            }
+        };
+        Some(Finding::new(severity, kind, subject.clone(), message, manual(advice)))
+    };
+    [failed, waiting].into_iter().filter_map(finding).collect()
+}
+
+fn differences(survey: &Survey) -> Vec<Finding> {
     // A master leaves out the settings that have no effect on it, or that its release lacks.
     let mut settings = BTreeMap::<&str, Holders<'_>>::new();
     for (id, own) in &survey.settings {
-        for (name, value) in &own.values {
+        let is_pending = |name| own.pending.as_ref().is_some_and(|it| it.flags.contains(name));
+        for (name, value) in own.values.iter().filter(|it| !is_pending(it.0)) {
             settings.entry(name).or_default().entry(value).or_default().push(id.to_string());
         }
     }
@@ -25,9 +69,14 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let agents = Vec::from_iter(settings.remove_entry("agent-settings"));
     let (files, flags): (Vec<_>, Vec<_>) =
         settings.into_iter().partition(|(name, _)| FILES.contains(name));
+    let command = if survey.settings.values().any(|it| it.stored_version.is_some()) {
+        "settings set --master-flag NAME=VALUE"
+    } else {
+        "init set --master-flag NAME=VALUE --out DIR"
+    };
     let edit = format!(
         "give each setting the same value in every master's master.toml or flags, and {RESTART}; \
-         `holdfast init set --master-flag NAME=VALUE --out DIR` keeps a value for new masters"
+         `holdfast {command}` keeps a value for new masters"
     );
     let copy = format!(
         "give every master the same file for each setting, also in the directory of `holdfast \

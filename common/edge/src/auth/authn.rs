@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use resources::types::id::Principal;
 use thiserror::Error;
 
-use super::cram_md5::Challenge;
+use super::cram_md5::{Challenge, Key};
 use super::credentials::{Credentials, SecretCheck, digest};
 use super::hashes::HashVerifier;
 use super::principals::Principals;
@@ -90,7 +90,7 @@ impl Authenticator {
         Self { credentials, verifier, principals, required }
     }
 
-    /// Returns the principals that are created at run time. Only HTTP clients can use them.
+    /// Returns the principals that are created at run time. Agents cannot use them.
     #[must_use]
     pub const fn principals(&self) -> &Principals {
         &self.principals
@@ -138,7 +138,8 @@ impl Authenticator {
     }
 
     /// Returns the principal of a v0 driver that has answered a CRAM-MD5 challenge. As for agents,
-    /// the response is checked whenever credentials are configured.
+    /// the response is checked whenever credentials are configured. `secret_of` decrypts the secret
+    /// of an account.
     ///
     /// # Errors
     /// Fails if the response is wrong, or only a hash of the secret is known.
@@ -146,11 +147,17 @@ impl Authenticator {
         &self,
         challenge: Challenge,
         response: &[u8],
+        secret_of: impl FnOnce(&Principal) -> Option<String>,
     ) -> Result<Option<Principal>, Unauthenticated> {
         if self.credentials.is_empty() && !self.required.frameworks {
             return Ok(None);
         }
-        let principal = challenge.verify(response, |name| self.credentials.cram_md5_key(name));
+        let principal = challenge.verify(response, |name| {
+            let stored = secret_of(name).filter(|it| self.principals.accepts(name, &digest(it)));
+            let in_file = self.credentials.cram_md5_key(name);
+            let in_file = in_file.filter(|_| !self.principals.is_revoked_in_file(name));
+            stored.as_deref().map(Key::new).or(in_file)
+        });
         principal.map(Some).ok_or(Unauthenticated)
     }
 
@@ -179,6 +186,7 @@ impl Authenticator {
                 }
             }
         };
+        let is_valid = is_valid && !self.principals.is_revoked_in_file(&principal);
         is_valid.then_some(principal).ok_or(Unauthenticated)
     }
 }

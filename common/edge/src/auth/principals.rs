@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use agent_protocol::account::{Account, Accounts, Rights};
+use agent_protocol::account::{Account, Accounts, FileSecret, Rights};
 use arc_swap::ArcSwapOption;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::response::Response;
@@ -34,7 +34,7 @@ pub fn secret_digest(secret: &str) -> String {
 }
 
 /// The current accounts. Clones share them. A principal in the process' credentials file hides an
-/// account of the same name.
+/// account of the same name, unless that has taken it over.
 #[derive(Debug, Clone, Default)]
 pub struct Principals {
     accounts: watch::Sender<Arc<Accounts>>,
@@ -95,11 +95,24 @@ impl Principals {
         name: &Principal,
         read: impl FnOnce(&Accounts, &Account) -> T,
     ) -> Option<T> {
-        if self.file.contains(name) {
-            return None;
-        }
         let accounts = self.accounts.borrow();
-        accounts.by_name.get(name).map(|account| read(&accounts, account))
+        let account = accounts.by_name.get(name)?;
+        (account.file_secret.is_some() || !self.file.contains(name))
+            .then(|| read(&accounts, account))
+    }
+
+    /// Returns whether a principal's entry in the credentials file no longer counts.
+    #[must_use]
+    pub fn is_revoked_in_file(&self, name: &Principal) -> bool {
+        self.read(name, |_, account| account.file_secret) == Some(Some(FileSecret::Revoked))
+    }
+
+    /// Returns the revocation of a principal's current secret, also of one in the file.
+    #[must_use]
+    pub fn revocation_of(&self, name: &Principal) -> Revocation {
+        let stored = self.read(name, |_, account| account.digest.clone()).flatten();
+        let presented = stored.and_then(|it| hex::decode(it).ok()?.try_into().ok());
+        Revocation { principals: self.clone(), name: name.clone(), presented }
     }
 
     /// Returns the rights of an account, or `None` if the ACLs govern the principal.
@@ -133,7 +146,7 @@ impl Principals {
         let (name, secret) = parse_basic(header.to_str().ok()?)?;
         let name = Principal::new(name);
         self.read(&name, |_, _| ())?;
-        Some(Revocation { principals: self.clone(), name, presented: digest(&secret) })
+        Some(Revocation { principals: self.clone(), name, presented: Some(digest(&secret)) })
     }
 }
 
@@ -142,14 +155,19 @@ impl Principals {
 pub struct Revocation {
     principals: Principals,
     name: Principal,
-    presented: [u8; 32],
+    /// `None` for a secret in the credentials file.
+    presented: Option<[u8; 32]>,
 }
 
 impl Revocation {
     /// Returns whether the credential is still valid.
     #[must_use]
     pub fn is_pending(&self) -> bool {
-        self.principals.accepts(&self.name, &self.presented)
+        let Self { principals, name, presented } = self;
+        match presented {
+            Some(presented) => principals.accepts(name, presented),
+            None => principals.file.contains(name) && !principals.is_revoked_in_file(name),
+        }
     }
 
     /// Waits until the credential is invalid.

@@ -86,6 +86,12 @@ routes! {
             .query::<bool>("commit", "Makes a leader commit an empty entry, as a test.");
         /// Read the settings of this master that all masters should share
         GetSettings: GET "/api/v1/settings", ReadWrite, AnyMaster, get_settings() -> MasterSettings;
+        /// List the flags that all masters or all agents share
+        ListSharedSettings: GET "/api/v1/settings/shared", ReadWrite, Leader,
+            list_shared_settings() -> SharedSettings;
+        /// Set or unset shared flags
+        ChangeSharedSettings: POST "/api/v1/settings/shared", ReadWrite, Leader,
+            change_shared_settings(body: ChangeSettings) -> Empty | DryRun;
         /// List the masters
         ListServers: GET "/api/v1/servers", ReadOnly, LeaderOrStale, list_servers() -> Vec<Member>;
         /// Add a learner
@@ -164,7 +170,31 @@ routes! {
             join_agent(body: JoinRequest) -> JoinResponse
             .describe("With the credential of an agent from `init`, the host keeps its principal.")
             .errors(&[409, 504]);
-        /// Renew a joined agent's certificate
+        /// Create a master's join token
+        CreateMasterToken: POST "/api/v1/master-tokens", ReadWrite, Leader,
+            create_master_token(body: CreateMasterToken) -> CreatedToken
+            .describe("A repeat creates another token, even with the same idempotency key.")
+            .errors(&[404, 409, 504]);
+        /// Exchange a token for a master's files
+        JoinMaster: POST "/api/v1/join/master", Open, Leader,
+            join_master(body: JoinRequest) -> MasterFiles.errors(&[409, 504]);
+        /// Take a joined master's next step towards voting
+        AdvanceJoin: POST "/api/v1/join/member", Open, Leader,
+            advance_join(body: AddMember) -> JoinProgress
+            .describe("The caller must present a master's certificate.")
+            .errors(&[403, 409, 504]);
+        /// Read the progress of the authorities' rotation
+        GetCa: GET "/api/v1/ca", ReadWrite, Leader,
+            get_ca() -> CaStatus.errors(&[409]);
+        /// Start or advance a rotation of the authorities
+        RotateCa: POST "/api/v1/ca/rotate", ReadWrite, Leader,
+            rotate_ca(body: RotateCa) -> CaStatus
+            .describe("The phase stays if it is not the given one, or if a host is awaited.")
+            .errors(&[409, 504]);
+        /// Issue a client's certificate
+        IssueCertificate: POST "/api/v1/ca/issue", ReadWrite, Leader,
+            issue_certificate(body: IssueCertificate) -> CertificateChain.errors(&[409]);
+        /// Renew an agent's certificate
         RenewCertificate: POST "/api/v1/join/renew", Open, Leader,
             renew_certificate(body: RenewCertificate) -> CertificateChain.errors(&[409]);
         /// Read the shared settings, as a joined agent
@@ -400,6 +430,9 @@ routes! {
         /// Replace a principal's secret
         RotatePrincipal: POST "/api/v1/principals/{name}/rotate", ReadWrite, Leader,
             rotate_principal(id: &str, body: RotatePrincipal) -> Empty | DryRun;
+        /// Create or change the principal of a framework
+        SetFrameworkPrincipal: POST "/api/v1/principals/{name}/framework", ReadWrite, Leader,
+            set_framework_principal(id: &str, body: SetFrameworkPrincipal) -> Empty | DryRun;
         /// Delete a principal
         DeletePrincipal: DELETE "/api/v1/principals/{name}", ReadWrite, Leader,
             delete_principal(id: &str) -> Empty | DryRun

@@ -31,6 +31,7 @@ use super::request::error::ApiError;
 use super::request::redirect::LeaderLocation;
 use super::request::{ApiRequest, negotiate};
 use super::write::execute;
+use crate::auth::Revocation;
 use crate::leader::types::scheduler::SchedulerError;
 
 /// The header that identifies a call's subscription.
@@ -48,7 +49,10 @@ pub(super) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
     match kind {
         Type::Subscribe => {
             let media = negotiate::response_media(request.headers())?;
-            subscribe::open(app, request, call, media).await
+            // Unlike other streams, this one also ends with a secret from the credentials file.
+            let principals = app.config.authenticator.principals();
+            let revocation = request.principal.as_ref().map(|it| principals.revocation_of(it));
+            Ok(Revocation::limit(revocation, subscribe::open(app, request, call, media).await?))
         }
         Type::UpdateFramework => calls::update(app, request, call).await,
         Type::ReconcileOperations => {

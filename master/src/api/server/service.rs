@@ -88,6 +88,17 @@ impl Service {
         crate::api::extension::servers::watch_fitness(Arc::clone(&self.app))
     }
 
+    /// Returns the task that renews this master's certificates.
+    pub(crate) fn watch_certificates(&self) -> impl Future<Output = ()> + Send + use<> {
+        let task = self.app.authorities.clone().map(|it| it.run(self.app.handle.clone()));
+        futures::FutureExt::map(futures::future::OptionFuture::from(task), drop)
+    }
+
+    /// Returns the task that keeps this master's copy of the shared settings.
+    pub(crate) fn watch_settings(&self) -> impl Future<Output = ()> + Send + use<> {
+        crate::api::extension::settings::watch(Arc::clone(&self.app))
+    }
+
     /// Returns the task that records elections.
     pub(crate) fn watch_elections(&self) -> impl Future<Output = ()> + Send + use<> {
         let app = Arc::clone(&self.app);
@@ -124,7 +135,7 @@ impl Service {
         if !self.app.config.identities.requires_agent_certs {
             return Peer::Unverified;
         }
-        if !stream.has_peer_certificate() || stream.issued().is_some() {
+        if stream.leaf().is_none_or(|it| it.holder == tls::join::Holder::Agent) {
             return Peer::Client;
         }
         let members = self.app.handle.members();

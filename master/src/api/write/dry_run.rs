@@ -75,7 +75,7 @@ fn may_view_rule(viewer: &Viewer<'_>, rule: &Rule) -> bool {
         Rule::Guard(update) => viewer.can_view_role(update.role.as_str()),
         Rule::Principal(_) | Rule::Team(_) => true,
         Rule::Maintenance(_) => viewer.can_view_maintenance(),
-        Rule::Acls(_) => viewer.can_view_flags(),
+        Rule::Acls(_) | Rule::Settings(_) => viewer.can_view_flags(),
     }
 }
 

@@ -8,6 +8,7 @@
 //! - `maintenance.rs`: the maintenance schedule and machines that are down
 //! - `acls.rs`: replicated access control lists
 //! - `principals.rs`: the principals that are created at run time
+//! - `settings.rs`: the flags that hosts share
 //! - `members.rs`: the queue and history of Raft membership changes
 //! - `drills.rs`: the lease of the live drill
 //! - `drill_log.rs`, `elections.rs`: the results of drills, and the causes of elections
@@ -23,6 +24,7 @@ pub mod members;
 pub mod principals;
 pub mod quota;
 pub mod rules;
+pub mod settings;
 pub(crate) mod sums;
 pub mod weights;
 
@@ -40,7 +42,9 @@ use self::drills::Drill;
 use self::elections::ElectionLog;
 use self::maintenance::Maintenance;
 use self::members::{ChangeId, MemberOperation};
+use self::settings::Settings;
 use self::sums::KeptSums;
+use crate::command::service::secret::{Encrypted, SecretId};
 
 /// The fields of the state that this folder owns.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -51,6 +55,8 @@ pub(crate) struct Cluster {
     pub(crate) maintenance: Arc<Maintenance>,
     pub(crate) acls: Option<SharedStr>,
     pub(crate) accounts: Arc<Accounts>,
+    pub(crate) driver_secrets: PersistentMap<SecretId, Encrypted>,
+    pub(crate) settings: Arc<Settings>,
     pub(crate) member_operations: PersistentMap<ChangeId, MemberOperation>,
     pub(crate) member_change_count: u64,
     pub(crate) drill: Option<Drill>,

@@ -2,18 +2,53 @@
 
 use std::sync::Arc;
 
-use agent_protocol::account::{ACCOUNTS_MAX, Account, Accounts, Rights};
+use agent_protocol::account::{ACCOUNTS_MAX, Account, Accounts, FileSecret, Rights};
 use resources::types::id::Principal;
+use resources::types::raw_message::RawMessage;
+use resources::types::role::Role;
 
 use crate::command::Effect;
 use crate::command::rejection::Rejection;
+use crate::command::service::secret::{Encrypted, SecretId};
 pub use crate::values::{PrincipalAction, PrincipalRefusal, PrincipalUpdate};
 use crate::{Moment, State};
 
 /// Maximum number of services that a refusal names.
 const NAMED_MAX: usize = 20;
 
+/// Names the secret of a framework's driver. No secret of a service has the role `*`.
+#[must_use]
+pub fn driver_secret_id(name: &Principal) -> SecretId {
+    SecretId::new(&Role::star(), name.as_str())
+}
+
 impl State {
+    /// Returns the encrypted secrets of the frameworks that use libmesos.
+    pub fn driver_secrets(&self) -> impl Iterator<Item = (&SecretId, &Encrypted)> {
+        self.cluster.driver_secrets.iter()
+    }
+
+    /// Returns the encrypted secret of a framework, if it uses libmesos.
+    #[must_use]
+    pub fn driver_secret(&self, name: &Principal) -> Option<&Encrypted> {
+        self.cluster.driver_secrets.get(&driver_secret_id(name))
+    }
+
+    pub(crate) fn rekey_driver_secret(
+        &mut self,
+        (id, old, new): &(SecretId, RawMessage, Encrypted),
+    ) {
+        if self.cluster.driver_secrets.get(id).is_some_and(|it| it.fingerprint == *old) {
+            self.cluster.driver_secrets.insert_mut(id.clone(), new.clone());
+        }
+    }
+
+    /// Another request may have taken the principal over since the leader's read.
+    fn is_adopted_by(&self, update: &PrincipalUpdate) -> bool {
+        let account = self.cluster.accounts.by_name.get(&update.name);
+        update.adopts && account.is_none_or(|it| it.file_secret.is_none())
+    }
+
     /// Returns the principals.
     #[must_use]
     pub const fn accounts(&self) -> &Arc<Accounts> {
@@ -28,6 +63,17 @@ impl State {
     fn principal_refusal(&self, update: &PrincipalUpdate) -> Option<PrincipalRefusal> {
         let (PrincipalUpdate { name, action, .. }, accounts) = (update, &self.cluster.accounts);
         match (action, accounts.get(name)) {
+            (PrincipalAction::Redefine(rights), _) if self.is_adopted_by(update) => {
+                self.transfer_refusal(name, None).or_else(|| self.roles_refusal(name, rights))
+            }
+            (PrincipalAction::Delete { new_owner, .. }, _) if self.is_adopted_by(update) => {
+                self.transfer_refusal(name, new_owner.as_ref())
+            }
+            (
+                PrincipalAction::Redefine(rights),
+                Some(Account { rights: Rights::Framework { .. }, .. }),
+            ) => self.roles_refusal(name, rights),
+            (PrincipalAction::Redefine(_), Some(_)) => Some(PrincipalRefusal::NoFramework),
             (PrincipalAction::Create(..), Some(_)) => Some(PrincipalRefusal::Exists),
             (PrincipalAction::Create(..), None) if accounts.current().count() >= ACCOUNTS_MAX => {
                 Some(PrincipalRefusal::TooMany(ACCOUNTS_MAX))
@@ -55,6 +101,16 @@ impl State {
                 self.transfer_refusal(name, new_owner.as_ref())
             }
         }
+    }
+
+    /// A framework would keep its offers in a withdrawn role, and be locked out at a failover.
+    fn roles_refusal(&self, name: &Principal, rights: &Rights) -> Option<PrincipalRefusal> {
+        let Rights::Framework { roles, .. } = rights else {
+            return Some(PrincipalRefusal::NoFramework);
+        };
+        let own = self.frameworks().filter(|it| it.info.principal.as_ref() == Some(name));
+        let lost = own.flat_map(|it| &it.info.roles).find(|role| !roles.contains(*role));
+        lost.cloned().map(PrincipalRefusal::RoleInUse)
     }
 
     /// Checks that the services of `name` keep running under `new_owner`. The API layer has checked
@@ -88,7 +144,18 @@ impl State {
     }
 
     pub(super) fn set_principal(&mut self, now: Moment, update: &PrincipalUpdate) -> Vec<Effect> {
-        let PrincipalUpdate { name, action, more_roles } = update;
+        let PrincipalUpdate { name, action, more_roles, driver_secret, .. } = update;
+        let is_adopted = self.is_adopted_by(update);
+        if let (PrincipalAction::Redefine(rights), false) = (action, is_adopted) {
+            if let Some(account) = self.change_accounts(now).by_name.get_mut(name) {
+                account.rights = rights.clone();
+            }
+            return Vec::new();
+        }
+        self.cluster.driver_secrets.remove_mut(&driver_secret_id(name));
+        if let Some(secret) = driver_secret {
+            self.cluster.driver_secrets.insert_mut(driver_secret_id(name), secret.clone());
+        }
         let accounts = self.change_accounts(now);
         let old = accounts.by_name.remove(name);
         if let Some(digest) = old.as_ref().and_then(|it| it.digest.as_ref()) {
@@ -96,9 +163,18 @@ impl State {
         }
         if accounts.by_name.len() >= ACCOUNTS_MAX {
             let deleted = accounts.by_name.iter().filter(|(_, it)| it.rights == Rights::Deleted);
+            // Without its account, an entry in the credentials file would be valid again.
+            let deleted = deleted.filter(|(_, it)| it.file_secret.is_none());
             let oldest = deleted.min_by_key(|(_, it)| it.updated_at).map(|(name, _)| name.clone());
             accounts.by_name.retain(|name, _| Some(name) != oldest.as_ref());
         }
+        let is_in_file = is_adopted || old.as_ref().is_some_and(|it| it.file_secret.is_some());
+        let keeps_secret = matches!(action, PrincipalAction::Redefine(_));
+        let file_secret = is_in_file.then_some(if keeps_secret {
+            FileSecret::Valid
+        } else {
+            FileSecret::Revoked
+        });
         let kept = old.map_or((Rights::Deleted, [].into()), |it| (it.rights, it.more_roles));
         let ((rights, more_roles), digest) = match action {
             PrincipalAction::Create(rights, digest) => {
@@ -106,10 +182,17 @@ impl State {
             }
             PrincipalAction::Rotate(digest) => (kept, Some(digest.clone())),
             PrincipalAction::Revoke(_) => (kept, None),
+            PrincipalAction::Redefine(rights) => ((rights.clone(), [].into()), None),
             PrincipalAction::Delete { .. } => ((Rights::Deleted, [].into()), None),
         };
-        let account =
-            Account { rights, digest, updated_at: now.wall, is_restored: false, more_roles };
+        let account = Account {
+            rights,
+            digest,
+            updated_at: now.wall,
+            is_restored: false,
+            more_roles,
+            file_secret,
+        };
         accounts.by_name.insert(name.clone(), account);
         let PrincipalAction::Delete { new_owner, caller, .. } = action else { return Vec::new() };
         self.on_principal_deleted(now, name, new_owner.as_ref().or(caller.as_ref()))

@@ -18,7 +18,11 @@ impl Rule {
     pub fn check_form(&self) -> Result<(), Rejection> {
         match self {
             Self::Quota(update) => update.check_form(),
-            Self::Weights(_) | Self::Guard(_) | Self::Principal(_) | Self::Team(_) => Ok(()),
+            Self::Weights(_)
+            | Self::Guard(_)
+            | Self::Principal(_)
+            | Self::Team(_)
+            | Self::Settings(_) => Ok(()),
             Self::Maintenance(update) => update.check_form(),
             Self::Acls(update) => update.check_form(),
         }
@@ -37,6 +41,7 @@ impl State {
             Rule::Maintenance(update) => self.check_maintenance(update),
             Rule::Principal(update) => self.check_principal(update),
             Rule::Team(update) => self.check_team_rule(update),
+            Rule::Settings(update) => self.check_settings(update),
             Rule::Acls(update) => update.check_form(),
         }
     }
@@ -54,6 +59,7 @@ impl State {
             Rule::Maintenance(update) => self.set_maintenance(now, update),
             Rule::Principal(update) => self.set_principal(now, update),
             Rule::Team(update) => self.on_team_rule(now, update),
+            Rule::Settings(update) => self.set_settings(now, update),
             Rule::Acls(update) => self.set_acls(update),
             Rule::Guard(update) => self.set_guard(update),
         };
@@ -96,6 +102,9 @@ impl State {
                 let team = self.accounts().teams.0.get(&update.role).cloned();
                 let line = |team| Code::Team(update.role.clone(), Box::new(team)).into();
                 team.into_iter().map(line).collect()
+            }
+            Rule::Settings(_) => {
+                self.settings().flags.split().map(|it| Code::Settings(it.into()).into()).collect()
             }
             Rule::Acls(_) => {
                 self.acls().iter().map(|it| Message::Verbatim(it.to_string())).collect()

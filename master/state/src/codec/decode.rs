@@ -149,11 +149,14 @@ impl Reader {
             | Row::Maintenance(_)
             | Row::Acls(_)
             | Row::Accounts(_)
+            | Row::DriverSecret(_)
+            | Row::Settings(_)
             | Row::Service(_)
             | Row::Events(_)
             | Row::Secret(_)
             | Row::Guarded(_)
             | Row::Token(_)
+            | Row::Rotation(_)
             | Row::Purge(_)
             | Row::MemberOperation(_)) => {
                 self.finish_agent()?;
@@ -219,6 +222,8 @@ impl Reader {
                 self.state.cluster.maintenance = Arc::new(*maintenance);
             }
             Row::Accounts(accounts) => self.state.cluster.accounts = accounts.into(),
+            Row::DriverSecret(it) => self.state.cluster.driver_secrets.insert_mut(it.0, it.1),
+            Row::Settings(settings) => self.state.cluster.settings = settings,
             Row::Acls(text) => self.state.cluster.acls = Some(text),
             Row::Service(it) => {
                 self.state.addons.services.insert_mut(it.name().to_owned(), it.into())
@@ -226,6 +231,7 @@ impl Reader {
             Row::Events(log) => self.state.addons.events.insert_mut(log.service.clone(), log),
             Row::Secret(secret) => self.state.addons.secrets.push(*secret),
             Row::Guarded(role) => self.state.reservations.guarded_roles.insert(role),
+            Row::Rotation(step) => self.state.agents.rotation = step,
             Row::Token(token) => self.state.agents.tokens.insert_mut(token.id.clone(), *token),
             Row::Purge(purge) => self.state.reservations.purges.insert_mut(purge.id, *purge),
             Row::MemberOperation(it) => self.state.cluster.member_operations.insert_mut(it.id, *it),

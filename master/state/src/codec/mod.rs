@@ -21,9 +21,10 @@
 //!     · Unacknowledged (record)*, by framework-assigned id
 //! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
-//! Quota*, Weight*, by role; Maintenance, Acls and Accounts if set; Guarded*, by role
+//! Quota*, Weight*, by role; Maintenance, Acls and Accounts if set
+//! DriverSecret*, by principal; Settings if set; Guarded*, by role
 //! Service*, Events*, by name; Secret*, the earlier versions first
-//! Token*, Purge*, MemberOperation*, by id
+//! Token*, by id; Rotation if there was one; Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
 //! Alarm*
@@ -58,19 +59,20 @@ use super::addons::jobs::backups::BackupRow;
 use super::addons::jobs::drains::DrainJob;
 use super::addons::restore::RestorePhase;
 use super::addons::services::Service;
-use super::addons::services::secrets::Secret;
+use super::addons::services::secrets::{Encrypted, Secret, SecretId};
 use super::agents::activation::Activation;
 use super::agents::gc::ForgottenAgent;
 use super::agents::gone::GoneAgent;
 use super::agents::presence::Presence;
 use super::agents::reconcile::DiskState;
-use super::agents::tokens::Token;
+use super::agents::tokens::{RotationStep, Token};
 use super::agents::{Agent, AgentStatus};
 use super::cluster::drill_log::DrillLog;
 use super::cluster::drills::Drill;
 use super::cluster::elections::ElectionLog;
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
+use super::cluster::settings::Settings;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
 use super::operations::OperationRecord;
 use super::operations::idempotency::KeyEntry;
@@ -186,6 +188,8 @@ enum Row {
     Maintenance(Box<Maintenance>),
     Acls(SharedStr),
     Accounts(Box<Accounts>),
+    DriverSecret(Box<(SecretId, Encrypted)>),
+    Settings(Arc<Settings>),
     Service(Box<Service>),
     Events(Arc<EventLog>),
     Secret(Box<Secret>),
@@ -195,6 +199,7 @@ enum Row {
     },
     Guarded(Role),
     Token(Box<Token>),
+    Rotation(RotationStep),
     #[serde(rename = "Tenure")]
     Ownership(Box<OwnershipRow>),
     Purge(Box<Purge>),
@@ -395,11 +400,18 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
             (state.cluster.accounts.version > 0)
                 .then(|| Row::Accounts(Accounts::clone(&state.cluster.accounts).into())),
         )
+        .chain(
+            state
+                .driver_secrets()
+                .map(|(id, it)| Row::DriverSecret((id.clone(), it.clone()).into())),
+        )
+        .chain((state.settings().version > 0).then(|| Row::Settings(Arc::clone(state.settings()))))
         .chain(state.reservations.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
         .chain(state.addons.events.values().cloned().map(Row::Events))
         .chain(state.addons.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))
         .chain(state.tokens().map(|token| Row::Token(Box::new(token.clone()))))
+        .chain(Some(state.rotation_step()).filter(|it| it.generation > 0).map(Row::Rotation))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))
         .chain(state.gone_agents().flat_map(gone_rows))

@@ -478,6 +478,7 @@ impl CommandKind {
             Self::Drill(_) => level::LIVE_DRILLS,
             Self::DrillLog(_) | Self::PlanElection { .. } => level::DRILL_RESULTS,
             Self::Restore(_) => level::RESTORE_HOLDS,
+            Self::Token(command) if command.needs_self_management() => level::SELF_MANAGEMENT,
             Self::Token(_) => level::JOIN_TOKENS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,
@@ -491,6 +492,8 @@ impl Rule {
     pub fn required_level(&self) -> u32 {
         match self {
             Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
+            Self::Settings(_) => level::SELF_MANAGEMENT,
+            Self::Principal(update) if update.is_for_frameworks() => level::SELF_MANAGEMENT,
             Self::Principal(update) if update.is_for_drills() => level::DRILL_PRINCIPALS,
             Self::Principal(update) if update.more_roles.is_empty() => level::PRINCIPALS,
             Self::Principal(_) | Self::Team(_) => level::TEAMS,

@@ -5,9 +5,22 @@ use std::fmt;
 
 use agent_protocol::account::Rights;
 use resources::types::id::Principal;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+/// An encrypted value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Encrypted {
+    /// Identifies the key without revealing it.
+    pub key_id: String,
+    /// An HMAC of the secret's id and value. It tells equal values apart from others, and unlike a
+    /// plain hash, cannot be used to test guesses without the key.
+    pub fingerprint: RawMessage,
+    /// The nonce, the ciphertext and the tag.
+    pub bytes: RawMessage,
+}
 
 /// A change to one principal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,13 +31,28 @@ pub struct PrincipalUpdate {
     /// The further roles of a new principal.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub more_roles: BTreeSet<Role>,
+    /// The new secret of a framework on libmesos. CRAM-MD5 cannot be verified against a digest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub driver_secret: Option<Encrypted>,
+    /// Whether it takes over a framework's principal from the leader's credentials file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopts: bool,
 }
 
 impl PrincipalUpdate {
     /// Returns a change without further roles.
     #[must_use]
     pub const fn new(name: Principal, action: PrincipalAction) -> Self {
-        Self { name, action, more_roles: BTreeSet::new() }
+        Self { name, action, more_roles: BTreeSet::new(), driver_secret: None, adopts: false }
+    }
+
+    pub(crate) const fn is_for_frameworks(&self) -> bool {
+        self.adopts
+            || self.driver_secret.is_some()
+            || matches!(
+                self.action,
+                PrincipalAction::Create(Rights::Framework { .. }, _) | PrincipalAction::Redefine(_)
+            )
     }
 
     pub(crate) const fn is_for_drills(&self) -> bool {
@@ -50,6 +78,8 @@ pub enum PrincipalAction {
         /// Whether the leader's credentials file has an administrator.
         has_file_admin: bool,
     },
+    /// Replace the rights of a framework, which keeps its secret.
+    Redefine(Rights),
 }
 
 impl fmt::Display for PrincipalUpdate {
@@ -60,6 +90,7 @@ impl fmt::Display for PrincipalUpdate {
                 write!(f, "create-principal {name} {rights}")?;
                 self.more_roles.iter().try_for_each(|role| write!(f, ", and for role {role}"))
             }
+            PrincipalAction::Redefine(rights) => write!(f, "update-principal {name} {rights}"),
             PrincipalAction::Rotate(_) => write!(f, "rotate-principal {name}"),
             PrincipalAction::Revoke(_) => write!(f, "revoke-principal {name}"),
             PrincipalAction::Delete { new_owner, .. } => {
@@ -91,6 +122,10 @@ pub enum PrincipalRefusal {
     UnfitOwner(String),
     #[error("owns services in the guarded role '{0}', whose volumes no new owner could use")]
     Guarded(Role),
+    #[error("is not that of a framework")]
+    NoFramework,
+    #[error("has a framework that is subscribed in role '{0}'")]
+    RoleInUse(Role),
 }
 
 impl PrincipalRefusal {
@@ -98,6 +133,8 @@ impl PrincipalRefusal {
     pub(crate) const fn wanted(&self) -> &'static str {
         match self {
             Self::Unknown | Self::InFile => "a principal that was created at run time",
+            Self::NoFramework => "the principal of a framework",
+            Self::RoleInUse(_) => "every role that its frameworks use",
             Self::Exists => "an unused name",
             Self::TooMany(_) => "room for another principal",
             Self::UsedSecret => "a new secret",
@@ -110,7 +147,8 @@ impl PrincipalRefusal {
     /// Returns one sentence on what to do next.
     pub(crate) const fn hint(&self) -> &'static str {
         match self {
-            Self::Unknown | Self::TooMany(_) => "See `holdfast principal list`",
+            Self::Unknown | Self::TooMany(_) | Self::NoFramework => "See `holdfast principal list`",
+            Self::RoleInUse(_) => "First take the role from the framework, or tear that down",
             Self::Exists => "Give it a new secret with `holdfast principal rotate`",
             Self::InFile => "Edit the file of --credentials, and restart the masters",
             Self::UsedSecret => "Generate another secret",

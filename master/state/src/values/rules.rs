@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use agent_protocol::settings::Overlay;
 use resources::cluster::machine::{MachineId, Window};
 use resources::cluster::quota::QuotaConfig;
 use resources::cluster::weight::Weight;
@@ -27,6 +28,8 @@ pub enum Rule {
     Principal(Box<super::PrincipalUpdate>),
     /// The record of a team.
     Team(Box<super::TeamUpdate>),
+    /// The flags that hosts share.
+    Settings(Box<SharedFlags>),
 }
 
 impl fmt::Display for Rule {
@@ -39,6 +42,7 @@ impl fmt::Display for Rule {
             Self::Guard(update) => update.fmt(f),
             Self::Principal(update) => update.fmt(f),
             Self::Team(update) => update.fmt(f),
+            Self::Settings(update) => write!(f, "change-settings {}", update.lines().join(", ")),
         }
     }
 }
@@ -175,5 +179,34 @@ impl fmt::Display for GuardUpdate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = if self.is_guarded { "guard-role" } else { "unguard-role" };
         write!(f, "{verb} {}", self.role)
+    }
+}
+
+/// Flags of all masters and of all agents. In an update, the others keep their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedFlags {
+    pub master: Overlay,
+    pub agent: Overlay,
+}
+
+impl SharedFlags {
+    /// Returns each flag by itself.
+    pub(crate) fn split(&self) -> impl Iterator<Item = Self> {
+        let each = |flags: &Overlay| flags.clone().into_iter().map(|it| Overlay::from([it]));
+        let masters = each(&self.master).map(|master| Self { master, ..Self::default() });
+        masters.chain(each(&self.agent).map(|agent| Self { agent, ..Self::default() }))
+    }
+
+    /// Describes each flag.
+    #[must_use]
+    pub fn lines(&self) -> Vec<String> {
+        let kinds = [("master", &self.master), ("agent", &self.agent)].into_iter();
+        let lines = kinds.flat_map(|(kind, flags)| {
+            flags.iter().map(move |(name, value)| match value {
+                Some(value) => format!("{kind} {name}={value}"),
+                None => format!("{kind} {name} unset"),
+            })
+        });
+        lines.collect()
     }
 }

@@ -245,6 +245,8 @@ impl Runner {
             "servers" => return super::lines::members::list_changes(&self.state),
             "drills" => return super::lines::drills::list_drills(&self.state),
             "elections" => return super::lines::drills::list_elections(&self.state),
+            "settings" => return super::lines::administration::list_settings(&self.state),
+            "accounts" => return super::lines::administration::list_accounts(&self.state),
             "help" => return self.help(),
             "frameworks" => return self.frameworks(),
             "tasks" => return self.tasks(&framework_id(line.words[1])),

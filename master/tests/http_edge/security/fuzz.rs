@@ -201,6 +201,7 @@ fn paths() -> Vec<&'static str> {
     "/teardown /quota /quota/r /weights /maintenance/schedule /maintenance/status /machine/up
      /files/read /files/browse /files/download /logging/toggle /slaves /tasks /frameworks /state
      /state-summary /roles /metrics/snapshot /api/v1/transaction /api/v1/purges /api/v1/agents
+     /api/v1/settings/shared /api/v1/principals/f/framework
      /api/v1/reservations /api/v1/volumes /api/v1/operations /api/v1/audit /api/v1/overview"
         .split_whitespace()
         .collect()

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use clap::Args;
 use edge::input;
+use edge::settings::CHECKPOINTED;
 use toml::{Table, Value};
 use toml_edit::DocumentMut;
 
@@ -31,8 +32,6 @@ const LOCATIONS: &str = "listen advertise peer-listen ip port advertise-ip adver
                          issuer-dir credential credentials http-credentials acls secrets-key";
 /// Flags that every host can have only with a wildcard or loopback address.
 const LISTENERS: &str = "zk-listen dns-listen";
-/// Flags that an agent compares with its checkpoint.
-const CHECKPOINTED: &str = "resources attributes default-role default-ports domain";
 
 /// Flags of `init set`.
 #[derive(Debug, Default, Args)]
@@ -102,7 +101,8 @@ impl Settings {
                 }
             }
         }
-        for name in CHECKPOINTED.split(' ').filter(|it| self.agent.get(*it) != old.agent.get(*it)) {
+        for name in CHECKPOINTED.into_iter().filter(|it| self.agent.get(*it) != old.agent.get(*it))
+        {
             notes.push(format!(
                 "Try one agent first: one that has run may refuse to restart after a change of \
                  {name}; see its --reconfiguration-policy."
@@ -143,7 +143,7 @@ pub(super) fn is_per_host(name: &str, value: &Value) -> bool {
         || (is_among(LISTENERS, name) && !value.as_str().is_some_and(is_common))
 }
 
-fn definition(kind: Kind) -> clap::Command {
+pub(super) fn definition(kind: Kind) -> clap::Command {
     match kind {
         Kind::Master => kind.process().command::<master::config::Flags>(),
         Kind::Agent => kind.process().command::<agent::Flags>(),
@@ -190,7 +190,11 @@ fn change(
 }
 
 /// Splits `NAME=VALUE`. A boolean can also be `NAME` or `no-NAME`.
-fn parse_flag(kind: Kind, command: &clap::Command, flag: &str) -> Result<(String, String), String> {
+pub(super) fn parse_flag(
+    kind: Kind,
+    command: &clap::Command,
+    flag: &str,
+) -> Result<(String, String), String> {
     if let Some((name, value)) = flag.split_once('=') {
         return Ok((kind.process().canonical(name), input::trim(value).to_owned()));
     }
@@ -220,7 +224,7 @@ pub(super) fn check(kind: Kind, written: Table) -> Result<Table, String> {
         if is_per_host(&name, &value) {
             let other = if is_among(LISTENERS, &name) { ", or use 0.0.0.0:PORT" } else { "" };
             return Err(format!(
-                "{kind}: '{key}' belongs to one host; set it in hosts/HOST/{kind}.toml{other}"
+                "{kind}: '{key}' belongs to one host; set it in that host's {kind}.toml{other}"
             ));
         }
         table.insert(name, value);

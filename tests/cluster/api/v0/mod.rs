@@ -1,7 +1,8 @@
 //! Tests the v0 protocol on masters and agents. `driver.rs` imitates libmesos' transport; the real
-//! library runs in `tests/clients/libmesos/`.
+//! library runs in `tests/clients/libmesos/`. `principals.rs` changes a driver's principal.
 
 mod driver;
+mod principals;
 
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;

@@ -196,6 +196,57 @@ async fn cluster_runs_a_service_and_refuses_callers_without_credentials() {
 }
 
 #[tokio::test]
+async fn shared_settings_apply_after_one_restart_or_are_reported() {
+    let (work, port, host) = (Workspace::new(), free_port(), MASTERS[0]);
+    let flags = "--master-flag offer-timeout=9secs --agent-flag gc-delay=1days";
+    work.run(&format!(
+        "init --masters {host} --agents {host} {flags} --out out --in-place --port {port}"
+    ));
+    work.run("context import out/clients/context.toml");
+    work.run("context use out");
+    let mut cluster = Secured { work, port, processes: BTreeMap::new() };
+    let restart = async |cluster: &mut Secured| {
+        cluster.start("master", host);
+        cluster.wait_for("server list", " leader ", 1).await;
+        cluster.start_with(
+            "agent",
+            host,
+            &format!("--config out/hosts/{host}/agent.toml --gc-max-sandboxes 7"),
+        );
+        cluster.wait_for_log("agent", host, "registered").await;
+    };
+    let expect = async |cluster: &Secured, expected: &[&str]| {
+        let probe = async || {
+            let output = cluster.work.command("doctor -o json").output().unwrap();
+            let text = String::from_utf8(output.stdout).unwrap();
+            let has_all = expected.iter().all(|it| text.contains(it));
+            (has_all && text.matches("new settings").count() == expected.len())
+                .then_some(())
+                .ok_or(text)
+        };
+        wait::until("the findings", DEADLINE, probe).await.unwrap();
+    };
+    restart(&mut cluster).await;
+    cluster.wait_for("settings list", " init", 2).await;
+    cluster.work.assert_fails("settings set --agent-flag gc-delay=soon", "gc-delay");
+    cluster.work.run("settings set --agent-flag gc-delay=2days --agent-flag gc-max-sandboxes=8");
+    cluster.work.run("settings unset --master-flag offer-timeout");
+    expect(&cluster, &["(offer-timeout) await a restart of master 1", "(gc-delay) await"]).await;
+    restart(&mut cluster).await;
+
+    let flags = format!("--master-flag zk-listen={host}:{port} --agent-flag attributes=rack:1");
+    cluster.work.run(&format!("settings set {flags}"));
+    restart(&mut cluster).await;
+    expect(
+        &cluster,
+        &["not use the new settings (zk-listen)", "not use the new settings (attributes)"],
+    )
+    .await;
+    cluster.work.run("settings unset --master-flag zk-listen --agent-flag attributes");
+    expect(&cluster, &[]).await;
+}
+
+#[tokio::test]
 async fn the_only_master_is_replaced() {
     let (work, port, old) = (Workspace::new(), free_port(), MASTERS[0]);
     work.run(&format!("init --masters {old} --out out --in-place --port {port}"));

@@ -164,13 +164,15 @@ impl Authorizer {
     ) -> bool {
         let (subject, acls) = (principal.map(Principal::as_str), self.acls.load());
         let of_account = |accounts: &Accounts, account: &Account| {
-            let is_denied = matches!(account.rights, Rights::Team(_))
+            // The rules of `init framework` may still list a framework with its earlier users.
+            let listed = subject.filter(|_| matches!(account.rights, Rights::Team(_)));
+            let is_denied = matches!(account.rights, Rights::Team(_) | Rights::Framework { .. })
                 && rights::RUN_AS.contains(&action)
                 && [acls.as_deref(), self.principals.run_rules.load().as_deref()]
                     .into_iter()
                     .flatten()
-                    .any(|acls| acls.denies_user(subject, object));
-            !is_denied && rights::allow((account, &accounts.teams), action, object, role)
+                    .any(|acls| acls.denies_user(listed, object));
+            !is_denied && rights::allow((account, &accounts.teams), subject, action, object, role)
         };
         principal
             .and_then(|it| self.principals.read(it, of_account))
@@ -528,6 +530,9 @@ fn verb(action: Action) -> &'static str {
         | Action::ReactivateAgent
         | Action::ManageServers
         | Action::RunDrill
+        | Action::JoinMasters
+        | Action::ManageAuthorities
+        | Action::ManageSettings
         | Action::GuardRole
         | Action::LaunchNestedAsUser
         | Action::LaunchNested

@@ -44,6 +44,18 @@ const CANARIES: &[Action] = &[
     Action::CreateVolume,
 ];
 
+/// The actions of a framework in its roles.
+const FRAMEWORK: &[Action] = &[
+    Action::RegisterFramework,
+    Action::ReserveResources,
+    Action::CreateVolume,
+    Action::ResizeVolume,
+    Action::ViewRole,
+];
+
+/// The actions of a framework on what its own principal has made.
+const RELEASE: &[Action] = &[Action::UnreserveResources, Action::DestroyVolume];
+
 /// The actions that start or control a process of a user.
 pub(super) const RUN_AS: &[Action] = &[
     Action::RunTask,
@@ -61,6 +73,7 @@ pub(super) const RUN_AS: &[Action] = &[
 /// Returns whether an account may perform an action on an object that belongs to `role`.
 pub(super) fn allow(
     (account, teams): (&Account, &Teams),
+    subject: Option<&str>,
     action: Action,
     object: Option<&str>,
     role: Option<&Role>,
@@ -70,6 +83,11 @@ pub(super) fn allow(
     let is_own = |own: &&Role| role == Some(own.as_str());
     if let Rights::Drill(own) = &account.rights {
         return action == Action::RunDrill || is_own(&own) && CANARIES.contains(&action);
+    }
+    if let Rights::Framework { roles, users } = &account.rights {
+        return FRAMEWORK.contains(&action) && roles.iter().any(|it| is_own(&it))
+            || RELEASE.contains(&action) && object == subject
+            || action == Action::RunTask && object.is_some_and(|it| users.contains(it));
     }
     let Some(own) = account.roles().find(is_own) else { return account.rights == Rights::Admin };
     let may_run_as =
@@ -103,12 +121,19 @@ mod tests {
             ("gone", Rights::Deleted),
             ("ops", Rights::Admin),
             ("drill", Rights::Drill(role("canaries"))),
+            (
+                "web",
+                Rights::Framework { roles: [role("shop")].into(), users: ["root".into()].into() },
+            ),
             ("both", Rights::Team(role("shop"))),
         ];
         let by_name = all.map(|(name, rights)| {
-            let (updated_at, digest, is_restored) = Default::default();
+            let (updated_at, digest, is_restored, file_secret) = Default::default();
             let more_roles = (name == "both").then(|| role("web")).into_iter().collect();
-            (Principal::new(name), Account { rights, digest, updated_at, is_restored, more_roles })
+            (
+                Principal::new(name),
+                Account { rights, digest, updated_at, is_restored, more_roles, file_secret },
+            )
         });
         let shop = Team { users: ["games".to_owned()].into(), ..Team::default() };
         let teams = Teams([(role("shop"), shop)].into());
@@ -180,6 +205,22 @@ mod tests {
         );
         authorizer.principals.replace(&Arc::new(authorizer.principals.accounts().for_agents()));
         assert_eq!(authorizer.rights(Some(&drill)), Some(Rights::Deleted));
+    }
+
+    #[test]
+    fn a_framework_has_only_its_roles_users_and_own_resources() {
+        let web = Principal::new("web");
+        let allowed = |acls, object| {
+            let authorizer = authorizer(acls);
+            let may = |it: &&Action| authorizer.may(Some(&web), **it, object);
+            Vec::from_iter(Action::ALL.iter().filter(may).map(|it| it.key())).join(" ")
+        };
+        assert_eq!(allowed(None, Some("shop")).split(' ').count(), FRAMEWORK.len());
+        assert_eq!(allowed(None, Some("web")), "unreserve_resources destroy_volumes");
+        assert_eq!(allowed(None, Some("root")), "run_tasks");
+        assert_eq!([None, Some("shop/x"), Some("nobody")].map(|it| allowed(None, it)), [""; 3]);
+        let ban = r#"{"run_tasks":[{"principals":{"type":"NONE"},"users":{"values":["root"]}}]}"#;
+        assert_eq!(allowed(Some(ban), Some("root")), "");
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Runtime access control lists. `GET /api/v1/acls` returns the active ACLs, `PUT` replaces them on
 //! every master, and `GET /api/v1/acls/may` checks one permission.
 //! `principals.rs` manages the principals that are created at run time, and `teams.rs` the records
-//! of their roles.
+//! of their roles. `frameworks.rs` manages the principals of frameworks.
 
+pub(crate) mod frameworks;
 pub(crate) mod principals;
 pub(crate) mod teams;
 
@@ -87,6 +88,9 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
     }
     if permitted.is_ok() && acls.as_ref().is_some_and(Acls::has_key_unknown_to_0_2) {
         app.check_level(level::SECRETS)?;
+    }
+    if permitted.is_ok() && acls.as_ref().is_some_and(Acls::has_key_unknown_to_0_5) {
+        app.check_level(level::SELF_MANAGEMENT)?;
     }
     let update = AclUpdate { text: acls.is_some().then(|| SharedStr::new(text)) };
     let view = app.view(request, Consistency::Stale).await?;

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use agent_protocol::account::{Account, Rights, check_name};
+use agent_protocol::account::{Account, FileSecret, Rights, check_name};
 use axum::response::Response;
 use resources::types::id::Principal;
 use resources::types::role::Role;
 use schema::{
-    CreatePrincipal, DRILL_ROLE, PrincipalAccess, PrincipalState, PrincipalStatus, RotatePrincipal,
-    build,
+    CreatePrincipal, DRILL_ROLE, FrameworkRights, PrincipalAccess, PrincipalState, PrincipalStatus,
+    RotatePrincipal, build,
 };
 use serde::de::DeserializeOwned;
 
@@ -22,6 +22,7 @@ use crate::auth::{Action, Credentials, Forbidden};
 use crate::diagnostics;
 use crate::leader::{Consistency, View};
 use crate::state::cluster::principals::{PrincipalAction, PrincipalRefusal, PrincipalUpdate};
+use crate::state::command::level;
 use crate::state::services::Service;
 use crate::state::{Rejection, Rule, State};
 
@@ -45,18 +46,43 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
                 .map(|it| Vec::from_iter(it.roles().map(Role::as_str)).join(",")),
             state: match account {
                 None => PrincipalState::File,
-                Some(it) if it.digest.is_none() => PrincipalState::Revoked,
+                Some(it) if it.digest.is_none() && !has_file_secret(it) => PrincipalState::Revoked,
                 Some(it) if accounts.is_suspended(it) => PrincipalState::Suspended,
                 Some(_) => PrincipalState::Active,
             },
             updated_at: account.map(|it| unversioned::seconds(it.updated_at)),
             services: view.state.services_of(name).map(|it| it.name().to_owned()).collect(),
             drill: account.is_some_and(|it| matches!(it.rights, Rights::Drill(_))),
+            framework: account.and_then(|it| framework(&view.state, name, it)),
         })
     };
     let created = accounts.current().map(|(name, account)| status(name, Some(account)));
-    let all: Vec<_> = created.chain(file(app).names().map(|name| status(name, None))).collect();
+    let in_file = file(app).names().filter(|name| is_in_file(app, name));
+    let all: Vec<_> = created.chain(in_file.map(|name| status(name, None))).collect();
     respond::json(request, &all)
+}
+
+fn has_file_secret(account: &Account) -> bool {
+    account.file_secret == Some(FileSecret::Valid)
+}
+
+fn framework(state: &State, name: &Principal, account: &Account) -> Option<FrameworkRights> {
+    let Rights::Framework { roles, users } = &account.rights else { return None };
+    Some(build!(FrameworkRights {
+        roles: roles.iter().map(Role::to_string).collect(),
+        users: users.iter().cloned().collect(),
+        libmesos: has_file_secret(account) || state.driver_secret(name).is_some(),
+    }))
+}
+
+pub(super) fn check_authenticated(request: &ApiRequest) -> Result<(), ApiError> {
+    if request.principal.is_none() {
+        return Err(ApiError::bad_request(
+            "The masters do not authenticate their clients, so a principal would have no effect; \
+             start them with --authenticate-http and --credentials",
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
@@ -80,15 +106,11 @@ pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Respon
             return Err(ApiError::bad_request(text));
         }
     };
-    if request.principal.is_none() {
-        return Err(ApiError::bad_request(
-            "The masters do not authenticate their clients, so a principal would have no effect; \
-             start them with --authenticate-http and --credentials",
-        ));
-    }
+    check_authenticated(request)?;
     let action = PrincipalAction::Create(rights, digest(&secret_sha256)?);
     let name = Principal::new(name);
-    set_secret(app, request, PrincipalUpdate { name, action, more_roles }).await
+    set_secret(app, request, PrincipalUpdate { more_roles, ..PrincipalUpdate::new(name, action) })
+        .await
 }
 
 pub(crate) async fn rotate(
@@ -102,12 +124,12 @@ pub(crate) async fn rotate(
     set_secret(app, request, PrincipalUpdate::new(Principal::new(name), action)).await
 }
 
-async fn set_secret(
+pub(super) async fn set_secret(
     app: &App,
     request: &ApiRequest,
     update: PrincipalUpdate,
 ) -> Result<Response, ApiError> {
-    if file(app).contains(&update.name) {
+    if is_in_file(app, &update.name) {
         return Err(refuse(app, request, &update.name, PrincipalRefusal::InFile));
     }
     change(app, request, Rule::Principal(update.into())).await
@@ -124,8 +146,11 @@ pub(crate) async fn delete(
     let state = app.view(request, Consistency::Linearizable).await?.state;
     let is_other_admin =
         |it: &Principal| *it != name && app.config.authorizer.may_replace(Some(it));
-    let has_file_admin = file(app).names().any(is_other_admin);
-    if file(app).contains(&name) && state.accounts().get(&name).is_none() {
+    let has_file_admin = file(app).names().any(|it| is_in_file(app, it) && is_other_admin(it));
+    let is_only_in_file = is_in_file(app, &name) && state.accounts().get(&name).is_none();
+    let adopts =
+        is_only_in_file && is_from_init(app, &name) && state.level() >= level::SELF_MANAGEMENT;
+    if is_only_in_file && !adopts {
         let keeps_admin =
             has_file_admin || state.accounts().current().any(|it| is_other_admin(it.0));
         let refusal =
@@ -137,7 +162,8 @@ pub(crate) async fn delete(
     }
     let caller = request.principal.clone();
     let action = PrincipalAction::Delete { new_owner, caller, has_file_admin };
-    change(app, request, Rule::Principal(PrincipalUpdate::new(name, action).into())).await
+    let update = PrincipalUpdate { adopts, ..PrincipalUpdate::new(name, action) };
+    change(app, request, Rule::Principal(update.into())).await
 }
 
 /// Checks that `owner` exists, and may run the services of `name`.
@@ -148,7 +174,7 @@ fn check_owner(
     name: &Principal,
     owner: &Principal,
 ) -> Result<(), ApiError> {
-    if !file(app).contains(owner) && state.accounts().get(owner).is_none() {
+    if !is_in_file(app, owner) && state.accounts().get(owner).is_none() {
         return Err(refuse(app, request, owner, PrincipalRefusal::Unknown));
     }
     let authorizer = &app.config.authorizer;
@@ -184,6 +210,22 @@ fn file(app: &App) -> &Credentials {
     app.config.authenticator.principals().file()
 }
 
+/// Returns whether the credentials file defines a principal that no account has taken over.
+pub(super) fn is_in_file(app: &App, name: &Principal) -> bool {
+    file(app).contains(name) && app.config.authorizer.rights(Some(name)).is_none()
+}
+
+/// Recognizes a principal of `holdfast init framework` by its rules, one of which keeps it from
+/// registering agents.
+pub(super) fn is_from_init(app: &App, name: &Principal) -> bool {
+    let (authorizer, subject) = (&app.config.authorizer, Some(name));
+    is_in_file(app, name)
+        && authorizer.is_listed(subject, Action::RegisterFramework)
+        && authorizer.is_listed(subject, Action::RegisterAgent)
+        && !authorizer.may(subject, Action::RegisterAgent, None)
+        && !authorizer.may_replace(subject)
+}
+
 pub(super) fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
     let principal = request.principal.as_ref();
     let denied =
@@ -202,7 +244,7 @@ fn digest(text: &str) -> Result<String, ApiError> {
     is_valid.then(|| text.to_ascii_lowercase()).ok_or_else(invalid)
 }
 
-fn refuse(
+pub(super) fn refuse(
     app: &App,
     request: &ApiRequest,
     name: &Principal,

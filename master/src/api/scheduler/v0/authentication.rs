@@ -10,6 +10,7 @@ use super::api_request;
 use super::table::Key;
 use crate::api::app::App;
 use crate::api::request::error::ApiError;
+use crate::state::cluster::principals::driver_secret_id;
 
 const MECHANISM: &str = "CRAM-MD5";
 
@@ -43,15 +44,20 @@ impl Authentication {
         Message::new(&internal::AuthenticationStepMessage { data })
     }
 
-    pub(super) fn verify(&mut self, app: &App, key: &Key, response: &[u8]) -> Message {
+    pub(super) async fn verify(&mut self, app: &App, key: &Key, response: &[u8]) -> Message {
         let Self::Challenged(challenge) = std::mem::take(self) else {
             return self.fail(key, "An authentication response arrived without a challenge");
         };
-        let Ok(principal) = app.config.authenticator.driver(challenge, response) else {
+        let keys = app.keyring().await;
+        let secret_of = |name: &Principal| {
+            let stored = app.handle.node().read(|it| it.state().driver_secret(name).cloned())?;
+            String::from_utf8(keys.decrypt(&driver_secret_id(name), &stored).ok()?).ok()
+        };
+        let Ok(principal) = app.config.authenticator.driver(challenge, response, secret_of) else {
             let failure = ApiError::Unauthenticated(Realm::Scheduler);
             app.audit_buffer.record_call(&api_request(key), "AUTHENTICATE", &failure);
             let reason = "Wrong principal or secret; CRAM-MD5 also fails if --credentials has \
-                          only a hash of the secret";
+                          only a hash of the secret, or the principal was made without --libmesos";
             return self.fail(key, reason);
         };
         *self = Self::Completed(principal);

@@ -5,8 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use edge::auth::Realm;
+use edge::auth::{REVOKED, Realm, Revocation};
 use edge::libprocess::{Link, log_refusal};
+use futures::future::OptionFuture;
 use http::StatusCode;
 use proto::convert::scheduler::framework_id;
 use proto::mesos::v1;
@@ -51,6 +52,8 @@ struct Session<'a> {
     key: &'a Key,
     link: Link,
     authentication: Authentication,
+    /// Ends the session when the secret with which it has authenticated is revoked.
+    revocation: Option<Revocation>,
     subscription: Option<Box<Subscription>>,
     /// The time of the reply to SUBSCRIBE, until a call shows that the driver accepted it.
     unconfirmed_since: Option<Instant>,
@@ -67,7 +70,7 @@ pub(super) async fn run(drivers: Arc<Drivers>, key: Key, inbox: mpsc::Receiver<I
             let reason = match tls::reason(&error) {
                 Some(reason) => format!(
                     "Cannot connect to the driver: {reason}; it needs a certificate for its \
-                     LIBPROCESS_IP, as `holdfast init framework --hosts` writes"
+                     LIBPROCESS_IP, as `holdfast ca issue` writes"
                 ),
                 None => format!(
                     "Cannot connect to the driver: {error}; masters must be able to reach its \
@@ -82,6 +85,7 @@ pub(super) async fn run(drivers: Arc<Drivers>, key: Key, inbox: mpsc::Receiver<I
         key: &key,
         link,
         authentication: Authentication::default(),
+        revocation: None,
         subscription: None,
         unconfirmed_since: None,
         last_message_at: Instant::now(),
@@ -112,6 +116,7 @@ impl Session<'_> {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let end = loop {
             let has_stream = self.subscription.as_ref().is_some_and(|it| it.has_stream());
+            let revoked = OptionFuture::from(self.revocation.clone().map(Revocation::wait));
             // All branches are cancel-safe.
             let outcome = tokio::select! {
                 input = inbox.recv() => match input {
@@ -122,6 +127,7 @@ impl Session<'_> {
                     self.forward(event).await
                 }
                 _ = checks.tick(), if !has_stream => self.resume().await,
+                Some(()) = revoked => Err(End::Error(REVOKED.to_owned())),
                 () = self.link.closed() => {
                     Err(End::Unreachable(io::Error::other("the driver closed the connection")))
                 }
@@ -153,7 +159,16 @@ impl Session<'_> {
             Request::Authenticate(_) => self.authentication.begin(),
             Request::AuthenticationStart(name) => self.authentication.challenge(self.key, &name),
             Request::AuthenticationStep(response) => {
-                self.authentication.verify(&self.drivers.app, self.key, &response)
+                let app = &self.drivers.app;
+                let reply = self.authentication.verify(app, self.key, &response).await;
+                // A subscription keeps its principal if the driver authenticates again.
+                if let (Authentication::Completed(Some(name)), None) =
+                    (&self.authentication, &self.subscription)
+                {
+                    self.revocation =
+                        Some(app.config.authenticator.principals().revocation_of(name));
+                }
+                reply
             }
         };
         self.link.send(&input.sender, &reply).await.map_err(End::Unreachable)?;

@@ -291,6 +291,7 @@ impl State {
                 for value in values {
                     self.addons.secrets.rekey(value);
                     self.rekey_jobs(value);
+                    self.rekey_driver_secret(value);
                 }
                 Ok(Response::Done)
             }

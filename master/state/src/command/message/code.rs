@@ -166,4 +166,6 @@ pub enum Code {
     HostNotListed,
     // Teams
     Team(Role, Box<Team>),
+    // Shared settings
+    Settings(Box<crate::values::SharedFlags>),
 }

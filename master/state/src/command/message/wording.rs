@@ -27,6 +27,7 @@ pub(super) fn sentence(code: &Code) -> String {
             "`members` and secrets for each instance allow at most {limit} instances, not {count}"
         ),
         Team(role, team) => format!("team {role} {team}"),
+        Settings(flags) => flags.lines().join(", "),
         HostNotListed => "is not in `placement.hosts`".into(),
         Stopped(name) => {
             format!("cannot restart {name}, which is stopped; use `holdfast service start {name}`")

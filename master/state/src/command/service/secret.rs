@@ -8,6 +8,8 @@ use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub use crate::values::Encrypted;
+
 /// Maximum size of a value. Linux limits an environment variable to twice this.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 
@@ -32,18 +34,6 @@ impl fmt::Display for SecretId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "'{}' of role '{}'", self.name, self.role)
     }
-}
-
-/// An encrypted value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Encrypted {
-    /// Identifies the key without revealing it.
-    pub key_id: String,
-    /// An HMAC of the secret's id and value. It tells equal values apart from others, and unlike a
-    /// plain hash, cannot be used to test guesses without the key.
-    pub fingerprint: RawMessage,
-    /// The nonce, the ciphertext and the tag.
-    pub bytes: RawMessage,
 }
 
 /// A change to secrets.

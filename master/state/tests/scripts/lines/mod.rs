@@ -29,9 +29,11 @@
 //! - `schedulers.rs`: framework and task commands
 //! - `ownership.rs`: lease and purge commands
 //! - `drills.rs`: drills and elections
+//! - `administration.rs`: shared settings and the principals of frameworks
 //! - `moves.rs`: moves
 //! - `members.rs`: membership changes
 
+pub(crate) mod administration;
 mod agents;
 pub(crate) mod drills;
 pub(crate) mod members;
@@ -123,6 +125,7 @@ pub(crate) fn command(text: &str) -> Command {
                 .or_else(|| schedulers::kind(&line))
                 .or_else(|| ownership::kind(&line))
                 .or_else(|| drills::kind(&line))
+                .or_else(|| administration::kind(&line))
                 .or_else(|| moves::kind(&line))
                 .or_else(|| members::kind(&line))
                 .unwrap_or_else(|| kind(&line)),

@@ -27,7 +27,7 @@ impl Catalog {
 }
 
 impl State {
-    /// Returns every encrypted value: the versions of secrets, and those that jobs will store.
+    /// Returns every encrypted value: secrets, those that jobs will store, and those of drivers.
     pub fn encrypted_values(&self) -> impl Iterator<Item = (&SecretId, &Encrypted)> {
         let pending = self.running_jobs().filter_map(|job| {
             let SecretCommand::Set { id, value, .. } = job.secret_change.as_deref()? else {
@@ -35,7 +35,11 @@ impl State {
             };
             Some((id, value))
         });
-        self.secrets().versions().map(|it| (&it.id, &it.value)).chain(pending)
+        self.secrets()
+            .versions()
+            .map(|it| (&it.id, &it.value))
+            .chain(pending)
+            .chain(self.driver_secrets())
     }
 
     /// Replaces the value with this fingerprint in the jobs that will store it.
