@@ -1,8 +1,11 @@
 //! The keys of `--secrets-key`, and the encryption of secrets with AES-256-GCM. The file is read
 //! for each use, so a rotation or repair needs no restart. A changed file is synced first, so
 //! that a power failure cannot keep a secret and lose its key.
+//!
+//! A self-managed master also keeps the keys of the stored secrets in `FILE.needed`. No command
+//! generates a file of that name, so copying another cluster's files over a master loses no key.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -46,6 +49,7 @@ fn random<const N: usize>() -> [u8; N] {
 /// The keys that are derived from one line of the file.
 struct Key {
     id: String,
+    bytes: [u8; KEY_BYTES],
     cipher: LessSafeKey,
     mac: hmac::Key,
 }
@@ -56,7 +60,8 @@ impl Key {
         let root = hkdf::Salt::new(hkdf::HKDF_SHA256, b"holdfast secrets").extract(bytes);
         let cipher = LessSafeKey::new(root.expand(&[b"cipher"], &AES_256_GCM).expect(SHORT).into());
         let mac = hmac::Key::from(root.expand(&[b"mac"], hmac::HMAC_SHA256).expect(SHORT));
-        Self { id: hex::encode(&hmac::sign(&mac, b"id").as_ref()[..6]), cipher, mac }
+        let id = hex::encode(&hmac::sign(&mac, b"id").as_ref()[..6]);
+        Self { id, bytes: *bytes, cipher, mac }
     }
 
     fn fingerprint(&self, id: &SecretId, value: &[u8]) -> RawMessage {
@@ -70,29 +75,39 @@ fn context(id: &SecretId) -> String {
 }
 
 /// A master's keys. The first one encrypts, and all decrypt. Errors include the remedy.
+#[derive(Default)]
 pub(crate) struct Keyring {
     keys: Vec<Key>,
     /// Why there are no keys.
     error: Option<String>,
+    /// The command that restores each key of `FILE.needed`, by its id.
+    remedies: BTreeMap<String, String>,
 }
 
 impl Keyring {
     pub(crate) async fn load(path: Option<&PathBuf>) -> Self {
-        let keys = match path.cloned() {
-            Some(path) => {
-                let read =
-                    move || read_durable(&path, &SYNCED, || durable::sync_with_ancestors(&path));
-                let read = tokio::task::spawn_blocking(read).await;
-                read.unwrap_or_else(|error| Err(error.to_string()))
-            }
-            None => {
-                Err("the master has no key; start every master with --secrets-key FILE, using \
-                         the cluster's key file or, for its first secret, a new one from `openssl \
-                         rand -hex 32`"
-                    .to_owned())
-            }
+        let Some(path) = path.cloned() else {
+            return Self::failed(
+                "the master has no key; start every master with --secrets-key FILE, using the \
+                 cluster's key file or, for its first secret, a new one from `openssl rand -hex 32`"
+                    .to_owned(),
+            );
         };
-        Self { error: keys.as_ref().err().cloned(), keys: keys.unwrap_or_default() }
+        let read = tokio::task::spawn_blocking(move || Self::read(&path)).await;
+        read.unwrap_or_else(|error| Self::failed(error.to_string()))
+    }
+
+    fn read(path: &Path) -> Self {
+        let copy = copy_path(path);
+        let remedy = format!("cat {} >> {}", copy.display(), path.display());
+        let saved = read_copy(&copy).unwrap_or_default().into_keys();
+        let remedies = saved.map(|id| (id, remedy.clone())).collect();
+        read_durable(path, &SYNCED, || durable::sync_with_ancestors(path))
+            .map_or_else(Self::failed, |keys| Self { keys, error: None, remedies })
+    }
+
+    fn failed(error: String) -> Self {
+        Self { error: Some(error), ..Self::default() }
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
@@ -111,11 +126,16 @@ impl Keyring {
 
     fn find(&self, id: &str) -> Result<&Key, String> {
         self.keys.iter().find(|key| key.id == id).ok_or_else(|| {
+            let remedy = match self.remedies.get(id) {
+                Some(command) => format!("it has kept that key, so run on its host: {command}"),
+                None => "copy the cluster's key file to it or, if that is lost, set every secret \
+                         again with --force"
+                    .to_owned(),
+            };
             self.error.clone().unwrap_or_else(|| {
                 format!(
-                    "the master has the wrong key, as its --secrets-key lacks the key {id}; copy \
-                     the cluster's key file to it or, if that is lost, set every secret again \
-                     with --force"
+                    "the master has the wrong key, as its --secrets-key lacks the key {id}; \
+                     {remedy}"
                 )
             })
         })
@@ -146,6 +166,67 @@ impl Keyring {
     }
 }
 
+/// Keys by their ids.
+type KeyBytes = BTreeMap<String, [u8; KEY_BYTES]>;
+
+/// Maintains `FILE.needed`.
+#[derive(Default)]
+pub(crate) struct NeededKeys {
+    /// The last `2 * KEYS_MAX` keys of the key file, newest first. The file may be overwritten
+    /// before this master applies the first secret that uses one of its keys.
+    seen: Vec<(String, [u8; KEY_BYTES])>,
+}
+
+impl NeededKeys {
+    /// Saves the `needed` keys. Removes the others only if the state `is_current`, because a master
+    /// that replays its log does not know all secrets yet.
+    pub(crate) async fn update(
+        &mut self,
+        path: &PathBuf,
+        needed: BTreeSet<String>,
+        is_current: bool,
+    ) -> Result<(), String> {
+        for key in Keyring::load(Some(path)).await.keys {
+            self.seen.retain(|(id, _)| *id != key.id);
+            self.seen.insert(0, (key.id, key.bytes));
+        }
+        self.seen.truncate(2 * KEYS_MAX);
+        let (copy, seen) = (copy_path(path), self.seen.clone());
+        let update = move || {
+            let old = read_copy(&copy)?;
+            let mut new = old.clone();
+            new.retain(|id, _| !is_current || needed.contains(id));
+            new.extend(seen.into_iter().filter(|(id, _)| needed.contains(id)));
+            if new == old { Ok(()) } else { write_copy(&copy, &new) }
+        };
+        let updated = tokio::task::spawn_blocking(update).await.map_err(io::Error::other);
+        updated.flatten().map_err(|error| format!("{}: {error}", copy_path(path).display()))
+    }
+}
+
+fn copy_path(path: &Path) -> PathBuf {
+    path.with_added_extension("needed")
+}
+
+fn read_copy(copy: &Path) -> io::Result<KeyBytes> {
+    let text = match input::read_file(copy) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        other => other?,
+    };
+    let keys = parse_lines(&text).map_err(io::Error::other)?;
+    Ok(keys.into_iter().map(|key| (key.id, key.bytes)).collect())
+}
+
+fn write_copy(copy: &Path, keys: &KeyBytes) -> io::Result<()> {
+    if keys.is_empty() {
+        return durable::remove_file(copy);
+    }
+    let lines: Vec<_> =
+        keys.iter().map(|(id, bytes)| format!("{} # {id}\n", hex::encode(bytes))).collect();
+    // With a comment first, the text can be appended to a file that lacks its last line end.
+    durable::write(copy, format!("# Keys that stored secrets need\n{}", lines.concat()), 0o600)
+}
+
 /// Reads the keys, and calls `sync` unless this version of the file is synced already.
 fn read_durable(
     path: &Path,
@@ -173,7 +254,12 @@ fn read_durable(
 fn read(path: &Path) -> Result<Vec<Key>, String> {
     let text = input::read_file(path).map_err(|error| error.to_string());
     text.and_then(|text| parse(&text)).map_err(|reason| {
-        format!("--secrets-key {}: {reason}; copy the cluster's key file there", path.display())
+        let (copy, path) = (copy_path(path), path.display());
+        let mut text = format!("--secrets-key {path}: {reason}; copy the cluster's key file there");
+        if copy.exists() {
+            text = format!("{text}, or run on its host: cp -pb {} {path}", copy.display());
+        }
+        text
     })
 }
 
@@ -183,6 +269,10 @@ fn parse(text: &str) -> Result<Vec<Key>, String> {
     if !(1..=KEYS_MAX).contains(&count) {
         return Err(format!("expected 1 to {KEYS_MAX} keys, one per line, found {count}"));
     }
+    parse_lines(text)
+}
+
+fn parse_lines(text: &str) -> Result<Vec<Key>, String> {
     let keys = input::lines(text).zip(1..).map(|(line, number)| {
         let (digits, mut bytes) = (line.split('#').next().unwrap_or(line), [0; KEY_BYTES]);
         hex::decode_to_slice(input::unquote(digits), &mut bytes)
@@ -199,7 +289,7 @@ mod tests {
     use super::*;
 
     fn keyring(text: &str) -> Keyring {
-        Keyring { keys: parse(text).unwrap(), error: None }
+        Keyring { keys: parse(text).unwrap(), ..Keyring::default() }
     }
 
     fn id(role: &str, name: &str) -> SecretId {
@@ -233,6 +323,55 @@ mod tests {
             }
             read_durable(file.path(), &synced, || Ok(())).unwrap();
             read_durable(file.path(), &synced, failing).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn the_copy_has_exactly_the_needed_keys() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key");
+        let line = |name: char| name.to_string().repeat(2 * KEY_BYTES) + "\n";
+        let ids = |names: &str| -> BTreeSet<String> {
+            names.chars().map(|it| keyring(&line(it)).keys.remove(0).id).collect()
+        };
+        let mut keys = NeededKeys::default();
+        for (step, file, needed, expected) in [
+            ("no secrets", "a", "", ""),
+            ("overwritten before the first secret is applied", "b", "a", "a"),
+            ("restart", "b", "", "a"),
+            ("caught up", "b", "a", "a"),
+            ("emptied", "", "a", "a"),
+            ("rekeying", "bac", "ab", "ab"),
+            ("rekeyed", "bac", "b", "b"),
+            ("secrets deleted", "b", "", ""),
+        ] {
+            if step == "restart" {
+                keys = NeededKeys::default();
+            }
+            fs::write(&path, file.chars().map(line).collect::<String>()).unwrap();
+            keys.update(&path, ids(needed), step != "restart").await.unwrap();
+            let saved = read_copy(&copy_path(&path)).unwrap();
+            assert_eq!(ids(expected), saved.into_keys().collect(), "{step}");
+        }
+        fs::write(copy_path(&path), "damaged").unwrap();
+        assert!(keys.update(&path, ids("b"), true).await.unwrap_err().contains("key.needed"));
+        assert_eq!(fs::read_to_string(copy_path(&path)).unwrap(), "damaged");
+    }
+
+    #[tokio::test]
+    async fn the_command_in_the_error_restores_an_overwritten_key() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, own) = (folder.path().join("key"), id("db", "pw"));
+        fs::write(&path, generate()).unwrap();
+        let value = Keyring::read(&path).encrypt(&own, b"abc").unwrap();
+        NeededKeys::default().update(&path, [value.key_id.clone()].into(), true).await.unwrap();
+        assert_eq!(fs::metadata(copy_path(&path)).unwrap().mode() & 0o777, 0o600);
+        for text in [generate().trim(), "", "other"] {
+            fs::write(&path, text).unwrap();
+            let error = Keyring::read(&path).decrypt(&own, &value).unwrap_err();
+            let (_, command) = error.split_once("on its host: ").unwrap();
+            std::process::Command::new("sh").args(["-c", command]).status().unwrap();
+            assert_eq!(Keyring::read(&path).decrypt(&own, &value).unwrap(), b"abc");
         }
     }
 
