@@ -91,7 +91,7 @@ groups:
           runbook: docs/operate/alerts.md#holdfastmasterstalled
 
       - alert: HoldfastLeaderGaveWay
-        expr: increase(master_raft_resignations_total[15m]) > 0
+        expr: increase(master_raft_resignations_total[15m]) > 0 unless on (instance) holdfast:removed_masters
         labels: {severity: warning}
         annotations:
           summary: "Master {{ $labels.instance }} gave way as leader: {{ $labels.cause }}."
@@ -368,9 +368,22 @@ groups:
           summary: Prometheus has no metrics from {{ $value }} of the {{ $labels.kind }}s.
           runbook: docs/operate/alerts.md#holdfasthostsnotscraped
 
+      # An address that is ready and belongs to no member is a shared name.
+      - alert: HoldfastDiscoveryAtRisk
+        expr: |
+          count(up{job="holdfast-discovery"} and on (instance) holdfast:members) == 1
+          and count(holdfast:members) > 1
+          unless on () (up{job="holdfast-discovery"} == 1 unless on (instance) holdfast:members)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Only one master in Prometheus' configuration is left. Update it before that master goes.
+          runbook: docs/operate/alerts.md#holdfastdiscoveryatrisk
+
+      # A Prometheus that starts while no configured master answers has no targets at all.
       - alert: HoldfastDiscoveryLost
         expr: |
-          max(up{job="holdfast-discovery"}) == 0
+          (max(up{job="holdfast-discovery"}) == 0 or absent(master_elected))
           unless on () (master_has_leader == 0 and on (instance) holdfast:reference_master)
         for: 2m
         labels: {severity: warning}

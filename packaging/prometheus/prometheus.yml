@@ -5,9 +5,7 @@ rule_files:
 scrape_configs:
   - job_name: holdfast-master
     scrape_interval: 15s
-    static_configs:
-      - targets: ["10.0.0.1:5050", "10.0.0.2:5050", "10.0.0.3:5050"]
-    http_sd_configs:
+    http_sd_configs: &masters
       - url: http://10.0.0.1:5050/api/v1/host-targets?kind=master
       - url: http://10.0.0.2:5050/api/v1/host-targets?kind=master
       - url: http://10.0.0.3:5050/api/v1/host-targets?kind=master
@@ -24,8 +22,11 @@ scrape_configs:
       - url: http://10.0.0.1:5050/api/v1/service-targets?port=metrics&consistency=stale
       - url: http://10.0.0.2:5050/api/v1/service-targets?port=metrics&consistency=stale
       - url: http://10.0.0.3:5050/api/v1/service-targets?port=metrics&consistency=stale
-  # Checks the addresses in the URLs above, for the alert HoldfastDiscoveryLost.
+  # Checks the addresses in the URLs above, for the alerts on discovery.
   - job_name: holdfast-discovery
     metrics_path: /ready
-    static_configs:
-      - targets: ["10.0.0.1:5050", "10.0.0.2:5050", "10.0.0.3:5050"]
+    http_sd_configs: *masters
+    relabel_configs:
+      - source_labels: [__meta_url]
+        regex: https?://([^/]+)/.*
+        target_label: __address__

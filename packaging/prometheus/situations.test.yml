@@ -20,6 +20,8 @@ tests:
       - {series: 'up{job="holdfast-master",instance="m5"}', values: 1+0x10 0+0x30}
       - {series: 'up{job="holdfast-discovery",instance="m1"}', values: 0+0x130}
       - {series: 'up{job="holdfast-discovery",instance="m4"}', values: 1+0x20 0+0x20}
+      - {series: 'up{job="holdfast-discovery",instance="m5"}', values: 1+0x10 0+0x30}
+      - {series: 'master_raft_resignations_total{instance="m1"}', values: 0 1 stale}
       - {series: 'master_raft_term{instance="m2"}', values: 8+0x130}
       - {series: 'master_elected{instance="m2"}', values: 0+0x130}
       - {series: 'master_member_info{instance="m2",address="m1"}', values: 1+0x130}
@@ -72,6 +74,48 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastDiscoveryLost"}', value: 1}
           - {labels: '{alertname="HoldfastHostsNotScraped",kind="master"}', value: 1}
+
+  - name: the last configured master raises a warning, until Prometheus gets a shared name
+    interval: 1m
+    input_series:
+      - *term
+      - *elected
+      - {series: 'master_member_info{instance="m4",address="m3"}', values: 1+0x20 stale}
+      - {series: 'master_member_info{instance="m4",address="m4"}', values: 1+0x130}
+      - {series: 'master_member_info{instance="m4",address="m5"}', values: 1+0x130}
+      - {series: 'up{job="holdfast-discovery",instance="m2"}', values: 0+0x130}
+      - {series: 'up{job="holdfast-discovery",instance="m3"}', values: 1+0x20 0+0x100}
+      - {series: 'up{job="holdfast-discovery",instance="m4"}', values: 1+0x130}
+      - {series: 'up{job="holdfast-discovery",instance="api"}', values: _x41 1+0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="HoldfastDiscoveryAtRisk"}', value: 1}
+      - {expr: *firing, eval_time: 50m, exp_samples: []}
+
+  - name: a cluster of one master is well, then dead, and then Prometheus restarts without targets
+    interval: 1m
+    input_series:
+      - {series: 'master_raft_term{instance="m1"}', values: 1+0x20 stale}
+      - {series: 'master_elected{instance="m1"}', values: 1+0x20 stale}
+      - {series: 'master_member_info{instance="m1",address="m1"}', values: 1+0x20 stale}
+      - {series: 'up{job="holdfast-master",instance="m1"}', values: 1+0x20 0+0x20 stale}
+      - {series: 'up{job="holdfast-discovery",instance="m1"}', values: 1+0x20 0+0x20 stale}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="HoldfastNoLeader"}', value: 1}
+          - {labels: '{alertname="HoldfastDiscoveryLost"}', value: 1}
+          - {labels: '{alertname="HoldfastMasterDown",instance="m1"}', value: 1}
+      - expr: *firing
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="HoldfastNoLeader"}', value: 1}
+          - {labels: '{alertname="HoldfastDiscoveryLost"}', value: 1}
 
   - name: a connected agent must be scraped, and a gone one need not be
     interval: 1m

@@ -1,18 +1,20 @@
-//! `holdfast context list|show|use|set|import|remove`. Edits keep the file's comments and layout.
+//! `holdfast context list|show|use|set|update|import|remove|prometheus`. Edits keep the file's
+//! comments and layout.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use clap::{ArgMatches, Subcommand};
+use clap::{ArgMatches, FromArgMatches as _, Subcommand};
 use durable::Draft;
 use serde_json::{Map, Value, json};
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 
-use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File, usage};
+use super::init::prometheus::Export;
+use crate::cli::client::context::{self, CONTEXTS, CURRENT, FLAGS, File, usage};
 use crate::cli::client::learned;
-use crate::cli::client::target::{id, is_on_command_line};
+use crate::cli::client::target::{Target, id, is_on_command_line};
 use crate::cli::listing::Listing;
 use crate::cli::output::{Output, print, print_data, print_line, table, text};
 use crate::exit::Failure;
@@ -46,6 +48,15 @@ pub(crate) enum Command {
         /// Context name
         name: String,
     },
+    /// Change a context's --master, identity or TLS flags, and keep its other flags
+    #[command(after_help = "Example: holdfast context update --master 10.1.0.1:5050,10.1.0.2:5050")]
+    Update {
+        /// Context name [default: that of --context, or the current context]
+        name: Option<String>,
+    },
+    /// Write or update Prometheus' jobs, alert rules and CA from the running cluster
+    #[command(after_help = "Example: holdfast context prometheus --out prometheus")]
+    Prometheus(Export),
     /// Save the contexts in a file, replacing those with the same names
     #[command(after_help = "Example: holdfast context import production/clients/context.toml")]
     Import {
@@ -67,10 +78,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
     match command {
         Command::List => list(&file)?.print(output),
         Command::Show { name } => {
-            let name = name.as_deref().or(file.current()).ok_or_else(|| {
-                Failure::Refused("there is no current context; see: holdfast context list".into())
-            })?;
-            show(output, &context_json(&file, name)?)
+            show(output, &context_json(&file, name_or_current(&file, name.as_ref())?)?)
         }
         Command::Use { name } => {
             let flags = file.context(&name, "context use").map_err(usage)?;
@@ -83,9 +91,19 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
         }
         Command::Set { name } => {
             let context = flags_table(matches)?;
+            if !context.contains_key("master") {
+                let text =
+                    "context set: --master is missing: expected the addresses of the masters";
+                return Err(Failure::Usage(text.to_owned()));
+            }
             learned::forget(&name);
             save(&file, vec![(name, context)])
         }
+        Command::Update { name } => {
+            let selected = matches.get_one::<String>("context").filter(|it| !it.is_empty());
+            update(&file, name_or_current(&file, name.as_ref().or(selected))?, matches)
+        }
+        Command::Prometheus(export) => export_with_context(&export, output, matches),
         Command::Import { path } => save(&file, read_contexts(&path, &file)?),
         Command::Remove { name } => {
             file.context(&name, "context remove").map_err(usage)?;
@@ -98,13 +116,71 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             }
             write(&file.path, &document)?;
             learned::forget(&name);
-            for path in embedded_paths(&file, &name).iter().flatten().filter(|it| it.exists()) {
+            for path in embedded_paths(&file, &name).iter().filter(|it| it.exists()) {
                 fs::remove_file(path)
                     .map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
             }
             print_line(&format!("{}: removed {name}", file.path.display()))
         }
     }
+}
+
+/// Runs the only subcommand that calls the cluster. The others must work with an invalid context,
+/// so `matches` lacks the context's flags.
+fn export_with_context(
+    export: &Export,
+    output: Output,
+    matches: &ArgMatches,
+) -> Result<(), Failure> {
+    let invalid = |error: clap::Error| Failure::Usage(error.to_string());
+    let (mut arguments, _, name) = context::flags(matches)?;
+    arguments.extend(std::env::args().skip(1));
+    let command = crate::cli::definition().no_binary_name(true);
+    let matches = command.try_get_matches_from(arguments).map_err(invalid)?;
+    let mut target = Target::from_arg_matches(&matches).map_err(invalid)?;
+    target.active_context = name;
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::Refused(error.to_string()))?;
+        runtime.block_on(async { export.run(&mut target.client(&matches)?.0, output).await })
+    };
+    let result = std::thread::scope(|scope| scope.spawn(run).join());
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn name_or_current<'a>(file: &'a File, name: Option<&'a String>) -> Result<&'a str, Failure> {
+    name.map(String::as_str).or(file.current()).ok_or_else(|| {
+        Failure::Refused("there is no current context; see: holdfast context list".into())
+    })
+}
+
+fn update(file: &File, name: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    file.context(name, "context update").map_err(usage)?;
+    let changes = flags_table(matches)?;
+    if changes.is_empty() {
+        let flags = FLAGS.join(", --");
+        return Err(Failure::Usage(format!("context update: expected one of --{flags}")));
+    }
+    let mut document = document(file)?;
+    if let Some(context) = document[CONTEXTS][name].as_table_like_mut() {
+        // The two flags of an identity are replaced together.
+        let identity = ["principal", "credential"];
+        if identity.iter().any(|flag| changes.contains_key(flag)) {
+            for flag in identity {
+                context.remove(flag);
+            }
+        }
+        for (flag, new) in &changes {
+            // A key may be spelled with underscores.
+            let key = if context.contains_key(&id(flag)) { id(flag) } else { flag.to_owned() };
+            context.entry(&key).or_insert(Item::None).clone_from(new);
+        }
+    }
+    write(&file.path, &document)?;
+    if changes.contains_key("master") {
+        learned::forget(name);
+    }
+    print_line(&format!("{}: updated {name}", file.path.display()))
 }
 
 /// Adds or replaces contexts.
@@ -136,10 +212,14 @@ fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Fai
     let text = edge::input::read_file(path).map_err(|error| invalid(&error.to_string()))?;
     let (mut source, folder) =
         (File::parse(path.to_owned(), text).map_err(usage)?, path.with_file_name(""));
-    let embedded = take_embedded(&mut source, config).map_err(|reason| invalid(&reason))?;
+    let mut embedded = take_embedded(&mut source, config).map_err(|reason| invalid(&reason))?;
     let mut contexts = Vec::new();
     for name in source.names() {
-        let flags = source.context(name, "context import").map_err(usage)?;
+        let mut flags = source.context(name, "context import").map_err(usage)?;
+        // Such a directory may be deleted after the first day.
+        if is_self_managed(&folder.join("..")) {
+            embedded.extend(take_files(&mut flags, &folder, embedded_paths(config, name))?);
+        }
         contexts.push((name.to_owned(), context_table(flags, &folder)?));
     }
     if contexts.is_empty() {
@@ -150,7 +230,8 @@ fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Fai
         fs::read_to_string(credential).is_ok_and(|it| embedded.contains(&(credential.clone(), it)))
     };
     for (name, _) in &contexts {
-        if !embedded_paths(config, name).is_ok_and(|[credential, _]| is_stored(&credential)) {
+        let [credential, _] = embedded_paths(config, name);
+        if !is_stored(&credential) {
             learned::forget(name);
         }
     }
@@ -161,12 +242,39 @@ fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Fai
     Ok(contexts)
 }
 
-/// Returns the paths for the credential and the CA that were embedded in a context.
-fn embedded_paths(config: &File, name: &str) -> Result<[PathBuf; 2], String> {
-    agent_protocol::account::check_name(name)
-        .map_err(|rule| format!("context '{name}': {rule}"))?;
+/// Returns whether `dir` is the output of `holdfast init` for a self-managed cluster.
+pub(super) fn is_self_managed(dir: &Path) -> bool {
+    let mut hosts = fs::read_dir(dir.join("hosts")).into_iter().flatten().flatten();
+    hosts.any(|host| host.path().join("master/issuer/peer-issuer.pem").exists())
+}
+
+/// Replaces the relative paths of the credential and the CA by `copies`, and returns the files to
+/// write.
+fn take_files(
+    flags: &mut [(&str, Vec<String>)],
+    folder: &Path,
+    copies: [PathBuf; 2],
+) -> Result<Vec<(PathBuf, String)>, Failure> {
+    let mut files = Vec::new();
+    for (flag, copy) in ["credential", "tls-ca"].into_iter().zip(copies) {
+        let values = flags.iter_mut().filter(|it| it.0 == flag).flat_map(|it| &mut it.1);
+        for value in values.filter(|it| Path::new(it).is_relative()) {
+            let source = folder.join(&*value);
+            let text = edge::input::read_file(&source)
+                .map_err(|error| Failure::Usage(format!("{}: {error}", source.display())))?;
+            *value = copy.display().to_string();
+            files.push((copy.clone(), text));
+        }
+    }
+    Ok(files)
+}
+
+/// Returns the paths for an imported context's own credential and CA.
+fn embedded_paths(config: &File, name: &str) -> [PathBuf; 2] {
+    // `init` names a context after its directory, which may have any name.
+    let name = name.replace('%', "%25").replace('/', "%2F");
     let folder = config.path.with_file_name("imported");
-    Ok(["json", "pem"].map(|extension| folder.join(format!("{name}.{extension}"))))
+    ["json", "pem"].map(|extension| folder.join(format!("{name}.{extension}")))
 }
 
 /// Replaces embedded values by the paths of files, and returns the files to write.
@@ -175,20 +283,24 @@ fn take_embedded(source: &mut File, config: &File) -> Result<Vec<(PathBuf, Strin
     let contexts = source.table.get_mut(CONTEXTS).and_then(toml::Value::as_table_mut);
     for (name, context) in contexts.into_iter().flatten() {
         let Some(context) = context.as_table_mut() else { continue };
+        if context.contains_key(SECRET) || context.contains_key(CA_DATA) {
+            agent_protocol::account::check_name(name)
+                .map_err(|rule| format!("context '{name}': {rule}"))?;
+        }
         let text = |key: &str, value: Option<&toml::Value>| {
             let text =
                 value.and_then(toml::Value::as_str).filter(|it| !it.is_empty()).map(str::to_owned);
             text.ok_or_else(|| format!("key '{CONTEXTS}.{name}.{key}': expected some text"))
         };
         if let Some(secret) = context.remove(SECRET) {
-            let [path, _] = embedded_paths(config, name)?;
+            let [path, _] = embedded_paths(config, name);
             let (principal, secret) =
                 (text("principal", context.get("principal"))?, text(SECRET, Some(&secret))?);
             context.insert("credential".to_owned(), path.display().to_string().into());
             files.push((path, json!({"principal": principal, "secret": secret}).to_string()));
         }
         if let Some(certificates) = context.remove(CA_DATA) {
-            let [_, path] = embedded_paths(config, name)?;
+            let [_, path] = embedded_paths(config, name);
             context.insert("tls-ca".to_owned(), path.display().to_string().into());
             files.push((path, text(CA_DATA, Some(&certificates))?));
         }
@@ -233,10 +345,6 @@ fn flags_table(matches: &ArgMatches) -> Result<Table, Failure> {
         let text = "a context cannot store a secret: put it in a file and use --credential";
         return Err(Failure::Usage(text.to_owned()));
     }
-    if !is_on_command_line(matches, "master") {
-        let text = "context set: --master is missing: expected the addresses of the masters";
-        return Err(Failure::Usage(text.to_owned()));
-    }
     let flags = FLAGS.into_iter().filter(|flag| is_on_command_line(matches, flag)).map(|flag| {
         let values = matches.get_raw(&id(flag)).into_iter().flatten();
         (flag, values.map(|value| value.to_string_lossy().into_owned()).collect())
@@ -276,7 +384,7 @@ fn write(path: &Path, document: &DocumentMut) -> Result<(), Failure> {
 }
 
 /// Writes a file that the user may have set up, and keeps its links, owner and mode.
-fn store(path: &Path, text: &str, mode_if_new: u32) -> io::Result<()> {
+pub(super) fn store(path: &Path, text: &str, mode_if_new: u32) -> io::Result<()> {
     if !path.exists() && !path.is_symlink() {
         durable::create_dir_all(path.with_file_name(""), 0o777)?;
         return Draft::create_concurrent(path, mode_if_new)?.commit_with(text);

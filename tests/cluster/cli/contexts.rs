@@ -90,3 +90,31 @@ fn a_connection_error_names_the_context_that_is_not_in_use() {
     assert!(!error(&["doctor", "--context", "prod"]).contains("context"));
     assert!(!error(&["doctor", "--master", &closed]).contains("context"));
 }
+
+#[test]
+fn a_context_outlives_the_directory_of_init_and_takes_single_changes() {
+    let folder = tempfile::tempdir().unwrap();
+    let (home, out) = (folder.path(), folder.path().join("Prod+1"));
+    stdout_of(home, &format!("init --masters 127.0.0.1 --out {}", out.display()));
+    stdout_of(home, &format!("context import {}/clients/context.toml", out.display()));
+    stdout_of(home, "context use Prod+1");
+    let originals = ["operator.json", "ca.pem"].map(|it| fs::read(out.join("clients").join(it)));
+    fs::remove_dir_all(out).unwrap();
+    let show = || -> serde_json::Value {
+        serde_json::from_str(&stdout_of(home, "context show -o json")).unwrap()
+    };
+    let mut expected = show();
+    let copies = ["credential", "tls-ca"].map(|it| fs::read(expected[it].as_str().unwrap()));
+    assert_eq!(copies.map(Result::unwrap), originals.map(Result::unwrap));
+
+    let ca = home.join("new.pem").display().to_string();
+    fs::copy(expected["tls-ca"].as_str().unwrap(), &ca).unwrap();
+    for (flag, value) in [("master", "127.0.0.2:1,127.0.0.3:1"), ("tls-ca", &ca)] {
+        stdout_of(home, &format!("context update --{flag} {value}"));
+        expected[flag] = value.into();
+        assert_eq!(show(), expected);
+    }
+    assert!(usage_error(home, "context update").contains("expected one of --master"));
+    assert!(usage_error(home, "context update other --master a:1").contains("'other'"));
+    assert!(usage_error(home, "context prometheus --out x --master 127.0.0.1:1").contains("TLS"));
+}
