@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -75,9 +76,13 @@ class Deployment:
             installed.add(host)
         self.masters, self.agents = list(FIRST_MASTERS), list(FIRST_AGENTS)
         self.shared: list[tuple[str, str, str]] = []
+        self.units: dict[tuple[str, str], subprocess.Popen[bytes]] = {}
         # Debian starts Prometheus at its installation.
         run(PROMETHEUS, "touch /etc/prometheus/prometheus.yml")
         run(PROMETHEUS, "install -d -o prometheus /var/lib/prometheus")
+        self.start_prometheus()
+
+    def start_prometheus(self) -> None:
         self.prometheus = installed.start(
             PROMETHEUS, Path("/lib/systemd/system/prometheus.service")
         )
@@ -106,10 +111,17 @@ class Deployment:
             case ["systemctl", "start", "holdfast-drill.service"]:
                 drill = installed.start(host, ROOT / "packaging/systemd/holdfast-drill.service")
                 require(drill.wait(hosts.DEADLINE) == 0, "the timer's service has failed")
-            case ["systemctl", "enable", "--now", name]:
+            case ["systemctl", "enable", "--now", name] | ["systemctl", "start", name]:
                 # The agents share one kernel.
                 own = f"--cgroups-root {hosts.cgroups_root(host)}" if "agent" in name else ""
-                installed.start(host, ROOT / f"packaging/systemd/{name}.service", own)
+                unit = ROOT / f"packaging/systemd/{name}.service"
+                self.units[host, name] = installed.start(host, unit, own)
+            case ["systemctl", "stop", name] | ["systemctl", "disable", "--now", name]:
+                self.units[host, name].terminate()
+                self.units[host, name].wait(hosts.DEADLINE)
+            case ["systemctl", "restart", name]:
+                self.run_on(host, f"systemctl stop {name}")
+                self.run_on(host, f"systemctl start {name}")
             case ["systemctl", *_]:
                 raise Failed(f"the test has no stand-in for: {command}")
             case _:
@@ -120,9 +132,12 @@ class Deployment:
         require(f"all is well (masters: 3, agents: {len(self.agents)})" in report, report)
 
     def update_prometheus(self) -> None:
+        self.follow(blocks("operate/monitoring.md#Update Prometheus")[0], PROMETHEUS)
+
+    def set_up_prometheus(self) -> None:
         self.follow(blocks("operate/monitoring.md#Set up Prometheus")[0], PROMETHEUS)
 
-    def check(self) -> None:
+    def check(self, *pending: str) -> None:
         for kind, group, port in ("master", self.masters, 5050), ("agent", self.agents, 5051):
             addresses = [f"{host}:{port}" for host in group]
             expect(f'up{{job="holdfast-{kind}"}} == 1', "instance", addresses)
@@ -135,20 +150,20 @@ class Deployment:
         # An alert that is not even pending in a new evaluation will not fire later either.
         until(self.require_health)
         expect(f"timestamp(holdfast:reference_master) > {time.time()}", "job", ["holdfast-master"])
-        expect("ALERTS", "alertname", [])
+        expect("ALERTS", "alertname", list(pending))
         fired = ask('count_over_time(ALERTS{alertstate="firing"}[1d])')
         require(not fired, f"alerts have fired: {fired}")
         log = Path(f"{PROMETHEUS}-prometheus.log").read_text()
         require("Evaluating rule failed" not in log, log)
 
-    def deploy(self) -> None:
+    def deploy(self, init_flags: str = "") -> None:
         script = "".join(blocks("operate/deploy.md#Start the cluster"))
         # With the default timeout, a busy machine causes unplanned elections, and thus an alert.
         added = "--master-flag root-submissions=false --master-flag election-timeout=2secs"
-        script = script.replace("init ", f"init {added} ", 1)
+        script = script.replace("init ", f"init {added} {init_flags} ", 1)
         self.shared = re.findall(r"--(master|agent)-flag ([\w-]+)=(\S+)", script)
         self.follow(script)
-        self.update_prometheus()
+        self.set_up_prometheus()
 
     def join_and_back_up(self) -> None:
         self.follow(blocks("operate/hosts.md#Add an agent")[0], JOINED)
@@ -163,22 +178,22 @@ class Deployment:
         expect('holdfast:proven_backup_timestamp_seconds{role="db"} > 0', "service", ["db"])
 
     def replace(self, index: int) -> None:
-        names = {"192.0.2.2": self.masters[index], "192.0.2.7": NEW_MASTERS[index]}
         script = blocks("operate/hosts.md#Replace a master")[0]
-        self.follow(re.sub(r"192\.0\.2\.\d+", lambda it: names[it[0]], script), NEW_MASTERS[index])
+        script = script.replace("--replaces 2", f"--replaces {index + 1}")
+        run(NEW_MASTERS[index], "install -d -o holdfast /mnt/master-backups")
+        self.follow(script.replace(FIRST_MASTERS[0], self.masters[index - 1]), NEW_MASTERS[index])
         self.masters[index] = NEW_MASTERS[index]
+        until(self.require_voters)
 
-        def probe() -> None:
-            found = {it["advertise"]: it["role"] for it in query("server list")}
-            require(found == {f"{host}:5050": "voter" for host in self.masters}, found)
-
-        until(probe)
+    def require_voters(self) -> None:
+        found = {it.get("advertise"): it["role"] for it in query("server list")}
+        require(found == {f"{host}:5050": "voter" for host in self.masters}, found)
 
     def replace_two_masters(self) -> None:
         """Leaves Prometheus alone, so it keeps the removed masters as targets."""
         self.replace(0)
         self.replace(1)
-        self.check()
+        self.check("HoldfastDiscoveryAtRisk")
 
     def replace_the_last_master(self) -> None:
         self.replace(2)
@@ -198,7 +213,7 @@ class Deployment:
         print(holdfast("server elections"), holdfast("drill results"), sep="\n")
 
 
-def main(folder: str) -> None:
+def enter(folder: str) -> None:
     os.chdir(folder)
     for name in [it for it in os.environ if it.startswith("HOLDFAST_")]:
         del os.environ[name]
@@ -207,21 +222,24 @@ def main(folder: str) -> None:
         XDG_CONFIG_HOME=f"{folder}/config",
         XDG_CACHE_HOME=f"{folder}/cache",
     )
+
+
+def run_steps(name: str, *steps: Callable[[], None]) -> None:
     try:
-        it = Deployment()
-        for step in (
-            it.deploy,
-            it.join_and_back_up,
-            it.replace_two_masters,
-            it.replace_the_last_master,
-            it.drill,
-        ):
+        for step in steps:
             begin = time.monotonic()
             step()
-            print(f"deployment {step.__name__}: ok in {time.monotonic() - begin:.0f} s")
+            print(f"{name} {step.__name__}: ok in {time.monotonic() - begin:.0f} s")
     except Failed:
         subprocess.run("tail -n 8 ./*.log; ./holdfast doctor", shell=True, check=False)
         raise
+
+
+def main(folder: str) -> None:
+    enter(folder)
+    it = Deployment()
+    replacements = it.replace_two_masters, it.replace_the_last_master
+    run_steps("deployment", it.deploy, it.join_and_back_up, *replacements, it.drill)
 
 
 if __name__ == "__main__":

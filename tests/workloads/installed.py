@@ -2,7 +2,7 @@
 
 Each host has a network namespace, and its own /etc/holdfast, /etc/prometheus, /var/lib and /mnt.
 All share /mnt/backups. `ssh` enters a host, and `start` runs the commands of a systemd unit there.
-Of a unit's sandbox, only the user and a read-only /mnt apply.
+Of a unit's sandbox, only the user and a read-only /etc/holdfast and /mnt apply.
 """
 
 import shlex
@@ -70,9 +70,11 @@ def start(host: str, unit: Path, flags: str = "") -> subprocess.Popen[bytes]:
     for name, source in (it.split(":") for it in keys["LoadCredential"]):
         lines.append("export CREDENTIALS_DIRECTORY=/var/lib/credentials")
         lines.append(f"install -D -m 400 -o {user} {source} $CREDENTIALS_DIRECTORY/{name}")
-    if keys["ProtectSystem"] == ["strict"]:
+    if keys["ProtectSystem"] in (["full"], ["strict"]):
         paths = [it.lstrip("-") for it in " ".join(keys["ReadWritePaths"]).split()]
         lines += [f"[ ! -e {it} ] || mount --bind {it} {it}" for it in paths]
+        lines.append("mount -o remount,bind,ro /etc/holdfast")
+    if keys["ProtectSystem"] == ["strict"]:
         lines.append("mount -o remount,bind,ro /mnt")
     *earlier, last = (it.removeprefix("-") for it in keys["ExecStart"])
     script = shlex.quote("\n".join([*earlier, f"exec {last} {flags}"]))
