@@ -11,11 +11,13 @@
 //! - [`config`]: flags and their validation
 //! - [`keyring`]: the key file, and the encryption of secrets
 //! - [`offline`]: backup, recovery and dumps of a stopped master
+//! - `authorities`: renews this master's certificates, and rotates their authorities
 //! - `diagnostics`: the faults that only the leader can see
 //! - `fitness`: tests whether each master could lead
 //! - `metrics`: metric names and values
 //! - `process`: threads, startup wiring and `--join`
 
+mod authorities;
 pub mod config;
 mod diagnostics;
 mod fitness;
@@ -89,8 +91,8 @@ pub enum RunError {
     /// A file in the work directory is damaged.
     #[error(
         "{0}. Nothing was deleted. If a newer version wrote the file, run that version. Otherwise, \
-         while a majority of the masters is intact, replace this one with 'holdfast init \
-         replace' (see docs/operate/hosts.md). Without a majority use \
+         while a majority of the masters is intact, replace this one \
+         (see docs/operate/hosts.md). Without a majority use \
          'holdfast recover' (with --cut-journal for a damaged journal) or 'holdfast snapshot \
          restore'"
     )]
@@ -138,6 +140,11 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
         Some(address) => Some(listen("zk-listen", address).await?),
         None => None,
     };
+    // Before the first connection, because the certificates may have expired while it was off.
+    if let Some(manager) = config.certificate_manager() {
+        // The background task repeats this, and logs a failure.
+        drop(manager.update(None).await);
+    }
     let signals = Signals::new().map_err(RunError::System)?;
     let consensus = Thread::start("consensus").map_err(RunError::System)?;
     let leader = Thread::start("leader").map_err(RunError::System)?;
@@ -160,6 +167,9 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     background.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));
     let service = service(&handle, &config).with_ui(ui);
     background.spawn(service.watch_keys());
+    config.start.confirm().await;
+    background.spawn(service.watch_settings());
+    background.spawn(service.watch_certificates());
     background.spawn(service.watch_fitness());
     background.spawn(service.watch_elections());
     background.spawn(service.watch_drills());

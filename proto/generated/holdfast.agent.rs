@@ -2395,12 +2395,52 @@ pub mod name_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// The files that the agent has loaded, as in `Trust` of `common/tls/src/lib.rs`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrustReport {
+    #[prost(string, tag = "1")]
+    pub authorities: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub issuer: ::prost::alloc::string::String,
+}
+impl ::prost::Name for TrustReport {
+    const NAME: &'static str = "TrustReport";
+    const PACKAGE: &'static str = "holdfast.agent";
+    fn full_name() -> ::prost::alloc::string::String {
+        "holdfast.agent.TrustReport".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/holdfast.agent.TrustReport".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrustUpdate {
+    /// The agent's `--tls-ca`, in PEM form.
+    #[prost(string, tag = "1")]
+    pub authorities: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub needs_certificate: bool,
+}
+impl ::prost::Name for TrustUpdate {
+    const NAME: &'static str = "TrustUpdate";
+    const PACKAGE: &'static str = "holdfast.agent";
+    fn full_name() -> ::prost::alloc::string::String {
+        "holdfast.agent.TrustUpdate".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/holdfast.agent.TrustUpdate".into()
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrincipalsRequest {
     #[prost(uint64, tag = "1")]
     pub version: u64,
     #[prost(string, tag = "2")]
     pub run_rules: ::prost::alloc::string::String,
+    /// `Applied` of `common/agent-protocol/src/settings.rs`, as JSON. Empty if the agent does not
+    /// fetch the cluster's settings.
+    #[prost(string, tag = "3")]
+    pub settings: ::prost::alloc::string::String,
 }
 impl ::prost::Name for PrincipalsRequest {
     const NAME: &'static str = "PrincipalsRequest";
@@ -2630,6 +2670,30 @@ pub mod principal_service_client {
                 .insert(GrpcMethod::new("holdfast.agent.PrincipalService", "Report"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns once a rotation of the certificate authorities needs a change on the agent.
+        pub async fn await_rotation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TrustReport>,
+        ) -> std::result::Result<tonic::Response<super::TrustUpdate>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.agent.PrincipalService/AwaitRotation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("holdfast.agent.PrincipalService", "AwaitRotation"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2662,6 +2726,11 @@ pub mod principal_service_server {
             &self,
             request: tonic::Request<super::AccessReport>,
         ) -> std::result::Result<tonic::Response<super::AccessReported>, tonic::Status>;
+        /// Returns once a rotation of the certificate authorities needs a change on the agent.
+        async fn await_rotation(
+            &self,
+            request: tonic::Request<super::TrustReport>,
+        ) -> std::result::Result<tonic::Response<super::TrustUpdate>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct PrincipalServiceServer<T> {
@@ -2814,6 +2883,52 @@ pub mod principal_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/holdfast.agent.PrincipalService/AwaitRotation" => {
+                    #[allow(non_camel_case_types)]
+                    struct AwaitRotationSvc<T: PrincipalService>(pub Arc<T>);
+                    impl<
+                        T: PrincipalService,
+                    > tonic::server::UnaryService<super::TrustReport>
+                    for AwaitRotationSvc<T> {
+                        type Response = super::TrustUpdate;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TrustReport>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as PrincipalService>::await_rotation(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AwaitRotationSvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -12,7 +12,10 @@ use super::{Source, assert_none, root, sources};
 const LAYERS: [(&str, &str); 17] = [
     ("master/core/src", "jobs allocator leader"),
     ("master/core/src/leader", "constraints types core"),
-    ("master/src", "keyring config restore_report diagnostics fitness metrics api process offline"),
+    (
+        "master/src",
+        "keyring authorities config restore_report diagnostics fitness metrics api process offline",
+    ),
     (
         "master/src/api",
         "dns request render app write join drills scheduler unversioned extension moves advice \

@@ -16,7 +16,7 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ("common/tls", &[]),
     ("common/schema", &["forms"]),
     ("client", &["forms", "schema", "tls"]),
-    ("common/edge", &["forms", "agent-protocol", "resources", "proto", "tls"]),
+    ("common/edge", &["durable", "forms", "agent-protocol", "resources", "proto", "tls"]),
     ("common/doctor", &["schema"]),
     ("ui", &["resources", "tls", "edge", "schema", "doctor", "client"]),
     ("raft", &["durable", "msgpack", "resources", "proto", "tls"]),

@@ -171,8 +171,8 @@ pub(super) fn resolve(path: &Path, allowed: &[PathBuf]) -> io::Result<Place> {
         let dirs: Vec<_> = allowed.iter().map(|dir| dir.display().to_string()).collect();
         let dirs = if dirs.is_empty() { "not set".to_owned() } else { dirs.join(",") };
         return fail(format!(
-            "it is not under the agent's --backup-dirs ({dirs}); add it with `holdfast init set \
-             --agent-flag backup-dirs=OLD,NEW`, or in agent.toml, and restart the agent"
+            "it is not under the agent's --backup-dirs ({dirs}); add it with `holdfast settings \
+             set --agent-flag backup-dirs=OLD,NEW`, or in agent.toml, and restart the agent"
         ));
     }
     let device = real.metadata()?.dev();

@@ -146,8 +146,12 @@ pub(crate) struct Handle {
 impl Handle {
     /// Follows the principals on the current session until the result is dropped.
     pub(crate) fn follow_principals(&self) -> Option<tokio::task::JoinSet<()>> {
-        let link = self.secrets.as_ref()?.link()?;
-        Some([self.principals.clone()?.follow(link)].into_iter().collect())
+        Some([self.principals.clone()?.follow(self.link()?)].into_iter().collect())
+    }
+
+    /// Returns the connection of the current session.
+    pub(crate) fn link(&self) -> Option<crate::secrets::Link> {
+        self.secrets.as_ref()?.link()
     }
 
     /// Creates the handle of an event loop from the outer ends of its channels.
@@ -232,9 +236,9 @@ impl Handle {
         self.send(Input::Call(executor, event, reply)).await;
         done.await.unwrap_or(Err(ExecutorCallError::ShuttingDown))
     }
-    /// Returns the latest list of masters, which may come from the checkpoint.
+    /// Returns the latest list of masters, which may come from the checkpoint or a master's hint.
     pub(crate) fn masters(&self) -> Vec<String> {
-        self.masters.borrow().clone()
+        self.hints.with_introduced(self.masters.borrow().clone())
     }
     /// Returns a receiver for the driver's state.
     pub(crate) fn state(&self) -> watch::Receiver<State> {

@@ -97,7 +97,7 @@ pub(crate) async fn run(
         }
         let target = finder.target();
         let id = StreamId(stream_count);
-        let attempt = Attempt { driver: &driver, pool, header: header.as_ref(), id };
+        let attempt = Attempt { config, driver: &driver, pool, header: header.as_ref(), id };
         // Boxed because lookups are rare, and the future is large.
         let look_up = |master| Box::pin(attempt.look_up(master));
         let outcome = tokio::select! {
@@ -146,6 +146,7 @@ struct Extras {
 
 /// One connection to one master.
 struct Attempt<'a> {
+    config: &'a Config,
     driver: &'a Handle,
     pool: &'a ConnectionPool,
     header: Option<&'a MetadataValue<Ascii>>,
@@ -251,6 +252,13 @@ impl Attempt<'_> {
         }
     }
 
+    /// Follows the principals and the certificate authorities until the result is dropped.
+    fn follow_access(&self) -> Option<JoinSet<()>> {
+        let mut tasks = self.driver.follow_principals()?;
+        tasks.spawn(renewal::follow_rotation(MasterClient::new(self.config), self.driver.clone()));
+        Some(tasks)
+    }
+
     /// Follows the names of services until the result is dropped. An older master has no channel.
     fn follow_names(&self, channel: Option<Channel>, agent_id: &str) -> Option<JoinSet<()>> {
         let (names, header) = (self.driver.names.clone()?, self.header.cloned());
@@ -267,7 +275,10 @@ impl Attempt<'_> {
             names.invalidate();
         }
         match &message {
-            MasterMessage::Masters(masters) => self.pool.prefetch(masters),
+            MasterMessage::Masters(masters) => {
+                self.driver.hints.forget_introduced();
+                self.pool.prefetch(masters);
+            }
             MasterMessage::Ping => self.pool.prefetch(&self.driver.masters()),
             _ => {}
         }
@@ -303,7 +314,7 @@ impl Attempt<'_> {
                         deadline = deadline_after(ping_timeout);
                         finder.registered(target, agent_id.as_str(), term);
                         self.pool.prefetch(&self.driver.masters());
-                        _principals = self.driver.follow_principals();
+                        _principals = self.follow_access();
                         _names = self.follow_names(extras.names.clone(), agent_id.as_str());
                         _heartbeats = self.send_heartbeats(extras.heartbeats.clone());
                     }

@@ -1,14 +1,18 @@
-//! Renews the certificate of a joined agent, and fetches its shared settings. Neither needs a
+//! Renews the certificate of an agent, and fetches its shared settings. Neither needs a
 //! session, because an agent whose certificate has expired or is not valid yet cannot open one.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use client::schema::{AgentSettings, CertificateChain, RenewCertificate, routes};
+use futures::future::select_ok;
+use proto::holdfast::agent::principal_service_client::PrincipalServiceClient;
+use proto::holdfast::agent::{TrustReport, TrustUpdate};
 use tls::Tls;
 use tls::join::{Authorities, Issued, SigningRequest};
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::MasterClient;
 use crate::config::Flags;
@@ -23,7 +27,9 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// the checkpoint is open, and all masters of `--master` may have been replaced.
 const MASTERS_FILE: &str = "known-masters";
 
-/// Runs until the process exits. It does nothing while the certificate is not from a token.
+static WRITING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+
+/// Runs until the process exits. It does nothing while the certificate is not from Holdfast.
 pub(crate) async fn run(tls: Tls, masters: MasterClient, driver: watch::Receiver<Option<Handle>>) {
     let (mut last_failure, mut saved) = (None, Vec::new());
     loop {
@@ -35,7 +41,7 @@ pub(crate) async fn run(tls: Tls, masters: MasterClient, driver: watch::Receiver
             }
             saved.clone_from(&learned);
         }
-        if let Some(issued) = issued.filter(|it| it.is_due(SystemTime::now())) {
+        if let Some(issued) = issued.filter(|it| it.leaf.is_due(SystemTime::now())) {
             let failure = Box::pin(renew(&tls, &masters, &learned)).await.err();
             match &failure {
                 None => info!("renewed the certificate"),
@@ -58,26 +64,36 @@ async fn save_masters(tls: &Tls, masters: &[String]) -> Result<(), String> {
     .await
 }
 
-/// Returns the agents' shared settings as TOML. `None` means that this agent has not joined with a
-/// token, or that the masters keep no such settings.
+/// Returns the agents' shared settings, unless this agent's certificate is not from Holdfast.
 ///
 /// # Errors
 /// Fails if no leader answers in time, or if it refuses the agent.
-pub async fn fetch_shared_settings(flags: &Flags) -> Result<Option<String>, String> {
+pub async fn fetch_shared_settings(flags: &Flags) -> Result<Option<AgentSettings>, String> {
     let joined = flags.connection().filter(|(_, own)| own.tls.issued().is_some());
     let Some((configured, own)) = joined else { return Ok(None) };
     let (path, body, anonymous) = prove_key(&own.tls).await?;
     let known = off_thread(move || read(&path.with_file_name(MASTERS_FILE))).await;
     let mut masters: Vec<String> = known.unwrap_or_default().lines().map(str::to_owned).collect();
     masters.extend(configured.iter().map(ToString::to_string));
+    // Such an agent gets the flags of `init` with its files, and may start before any master.
+    let is_from_init = own.tls.issued().is_some_and(|it| it.grant.is_from_init);
     let client = MasterClient::default().with_tls(anonymous);
-    let sent = Box::pin(client.send(&masters, routes::get_agent_settings(&body).into()));
+    let sent = Box::pin(async {
+        if is_from_init && !masters.is_empty() {
+            let any = select_ok(masters.iter().map(|it| Box::pin(tls::connect::tcp(it))));
+            any.await.map_err(|error| format!("no master is reachable: {error}"))?;
+        }
+        client.send(&masters, routes::get_agent_settings(&body).into()).await
+    });
     let response = tokio::time::timeout(FETCH_TIMEOUT, sent).await;
     let response =
         response.map_err(|_| format!("no leader answered within {FETCH_TIMEOUT:?}"))??;
     match response.status.as_u16() {
         200 => serde_json::from_slice::<AgentSettings>(&response.body)
-            .map(|settings| settings.toml)
+            .map(|mut settings| {
+                settings.toml.take_if(|_| is_from_init);
+                Some(settings)
+            })
             .map_err(|error| error.to_string()),
         401 | 404 | 405 => Err("a master runs an earlier release".to_owned()),
         _ => Err(response.message()),
@@ -99,19 +115,91 @@ async fn prove_key(tls: &Tls) -> Result<(PathBuf, RenewCertificate, Tls), String
     .await
 }
 
+/// Applies each step of a rotation of the authorities, on the connection of a session.
+pub(super) async fn follow_rotation(masters: MasterClient, driver: Handle) {
+    let Some((tls, link)) = masters.tls().zip(driver.link()) else { return };
+    let mut last_failure = None;
+    loop {
+        let trust = tls.trust();
+        let report =
+            TrustReport { authorities: trust.authorities.clone(), issuer: trust.issuer.clone() };
+        let mut request = tonic::Request::new(report);
+        link.add_token(&mut request);
+        let mut client = PrincipalServiceClient::new(link.channel.clone());
+        // The leader must not rely on a report after the files have changed.
+        let changed = async {
+            while tls.trust() == trust {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        };
+        // A certificate from a conversion may arrive during the session.
+        if tls.issued().is_some() {
+            let response = tokio::select! {
+                response = client.await_rotation(request) => response,
+                () = changed => continue,
+            };
+            match response {
+                Ok(update) => {
+                    let learned = driver.masters();
+                    let applied = Box::pin(apply(tls, &masters, &learned, update.into_inner()));
+                    let failure = applied.await.err();
+                    if let Some(reason) = failure.as_ref().filter(|_| failure != last_failure) {
+                        warn!(reason, "cannot follow the rotation of the authorities; retrying");
+                    }
+                    last_failure = failure;
+                }
+                Err(status) if status.code() == tonic::Code::Unimplemented => return,
+                Err(status) => debug!(%status, "cannot report the authorities to the leader"),
+            }
+        }
+        if tls.trust() == trust {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+async fn apply(
+    tls: &Tls,
+    masters: &MasterClient,
+    learned: &[String],
+    update: TrustUpdate,
+) -> Result<(), String> {
+    let (own, authorities) = (tls.clone(), Authorities::parse(&update.authorities)?);
+    if authorities.pin() != tls.trust().authorities {
+        let path = tls.files().ca.clone().ok_or("--tls-ca is not set")?;
+        off_thread(move || replace(&own, &path, &authorities.pem())).await?;
+        info!("updated the trusted certificate authorities");
+    }
+    if update.needs_certificate {
+        renew(tls, masters, learned).await?;
+    }
+    Ok(())
+}
+
+/// Replaces one of the TLS files, and loads it at once.
+fn replace(tls: &Tls, path: &Path, pem: &str) -> Result<(), String> {
+    let mode = path.metadata().map_or(0o600, |it| it.permissions().mode() & 0o777);
+    // A rotation and a regular renewal would otherwise share the temporary file.
+    let _guard = WRITING.lock();
+    durable::write(path, pem, mode).map_err(|error| format!("{}: {error}", path.display()))?;
+    tls.reload().map_err(|error| error.to_string())
+}
+
 async fn renew(tls: &Tls, masters: &MasterClient, learned: &[String]) -> Result<(), String> {
     let (path, body, anonymous) = prove_key(tls).await?;
-    let request = routes::renew_certificate(&body).into();
+    // A renewal is safe to repeat, so a slow or hung master does not end the attempt.
+    let request = client::Request::from(routes::renew_certificate(&body));
+    let request = request.read_only().may_take(FETCH_TIMEOUT);
     let response = masters.clone().with_tls(anonymous).send(learned, request).await?;
     let renewed: CertificateChain =
         serde_json::from_slice(&response.body).map_err(|_| response.message())?;
+    let tls = tls.clone();
     off_thread(move || {
         // `holdfast join` may have written the certificate of a newer token meanwhile.
         if read(&path)? != body.certificate {
             return Ok(());
         }
-        durable::write(&path, &renewed.pem, 0o600)
-            .map_err(|error| format!("{}: {error}", path.display()))
+        replace(&tls, &path, &renewed.pem)
     })
     .await
 }

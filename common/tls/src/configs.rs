@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ClientCertVerifierBuilder, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use x509_parser::certificate::X509Certificate;
 
+use crate::Trust;
 use crate::files::{FileKind, Files, Identity, LoadError};
-use crate::join::Issued;
+use crate::join::{Authorities, Holder, Leaf, key_of};
 
 /// ALPN protocols of listeners, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -31,14 +33,15 @@ pub(crate) struct Configs {
     /// `None` if we have no certificate.
     pub(crate) server: Option<Arc<ServerConfig>>,
     pub(crate) client: Arc<ClientConfig>,
+    pub(crate) server_verifier: Arc<WebPkiServerVerifier>,
     pub(crate) own: Option<OwnCertificate>,
+    pub(crate) trust: Trust,
 }
 
 /// The certificate that we present.
 #[derive(Debug)]
 pub(crate) struct OwnCertificate {
-    pub(crate) leaf: CertificateDer<'static>,
-    pub(crate) issued: Option<Issued>,
+    pub(crate) leaf: Leaf,
     /// Unix times: the expiry of the leaf, and the earliest among its issuers.
     leaf_end: i64,
     issuers_end: i64,
@@ -59,11 +62,11 @@ impl OwnCertificate {
             current = issuers.remove(at);
             issuers_end = issuers_end.min(end(&current));
         }
-        Some(Self { leaf: leaf.clone(), issued: Issued::from_der(leaf), leaf_end, issuers_end })
+        Some(Self { leaf: Leaf::from_der(leaf)?, leaf_end, issuers_end })
     }
 
     pub(crate) fn expires_at(&self) -> u64 {
-        let renews = self.issued.as_ref().is_some_and(|it| !it.is_overdue(SystemTime::now()));
+        let renews = self.leaf.holder != Holder::Other && !self.leaf.is_overdue(SystemTime::now());
         let end = if renews { self.issuers_end } else { self.issuers_end.min(self.leaf_end) };
         end.try_into().unwrap_or(0)
     }
@@ -96,8 +99,13 @@ impl Configs {
         };
         let server =
             identity.as_ref().map(|own| server(files, own, client_verifier)).transpose()?;
-        let client = client(files, identity, &roots)?;
-        Ok(Self { server: server.map(Arc::new), client: Arc::new(client), own })
+        let issuer = identity.as_ref().and_then(|own| own.chain.get(1)).map(key_of);
+        let trust = Trust::new(Authorities(cas.to_vec()).pin(), issuer.unwrap_or_default());
+        let client = Arc::new(client(files, identity, &roots)?);
+        let server_verifier =
+            WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
+        let server_verifier = server_verifier.map_err(|error| files.error(FileKind::Ca, error))?;
+        Ok(Self { server: server.map(Arc::new), client, server_verifier, own, trust })
     }
 
     /// Describes the expiry of our certificate if it is within `time`.

@@ -3,16 +3,20 @@
 //!
 //! - `files.rs`: reads the PEM files
 //! - `configs.rs`: builds the rustls configurations
+//! - `any_server.rs`: a client for public messages, which accepts any server
 //! - `renewal.rs`: reloads changed files and warns before expiry
+//! - `current.rs`: passes reloaded files on to existing HTTP clients
 //! - `stream.rs`: one stream type for plain and TLS connections
 //! - `silence.rs`: stalls all streams for a failover drill
 //! - `handshake_error.rs`: readable, rate-limited handshake errors
 //! - `connect/`: name lookups and TCP connections, with or without TLS
-//! - `join/`: join tokens, and the certificates that masters issue to agents
+//! - `join/`: join tokens, and the certificates that masters issue
 #![warn(missing_docs)]
 
+mod any_server;
 mod configs;
 pub mod connect;
+mod current;
 mod files;
 mod handshake_error;
 pub mod join;
@@ -25,7 +29,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, DnsName, ServerName};
 use rustls::server::ParsedCertificate;
@@ -72,6 +76,24 @@ fn names_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
     parsed.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
 }
 
+/// The authorities that one port uses, by which a rotation follows each host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Trust {
+    /// The [pin](join::Authorities::pin) of the trusted authorities.
+    pub authorities: String,
+    /// The [key](join::Issuer::key) of its certificate's intermediate authority, or empty.
+    pub issuer: String,
+}
+
+impl Trust {
+    /// Combines the two hashes.
+    #[must_use]
+    pub const fn new(authorities: String, issuer: String) -> Self {
+        Self { authorities, issuer }
+    }
+}
+
 /// A certificate, its key and the trusted CAs. Clones share reloads; open connections keep the
 /// certificate that they started with.
 #[derive(Debug, Clone)]
@@ -83,6 +105,17 @@ struct Shared {
     client_auth: ClientAuth,
     current: RwLock<Configs>,
     rejections: RejectionLog,
+    /// Keeps a slow reload from overwriting a later one.
+    reloading: Mutex<()>,
+}
+
+impl Shared {
+    fn reload(&self) -> Result<(), LoadError> {
+        let _guard = self.reloading.lock();
+        let configs = Configs::load(&self.files, self.client_auth)?;
+        *self.current.write() = configs;
+        Ok(())
+    }
 }
 
 impl Tls {
@@ -103,7 +136,13 @@ impl Tls {
 
     fn new(files: Files, client_auth: ClientAuth, configs: Configs) -> Self {
         let (current, rejections) = (RwLock::new(configs), RejectionLog::default());
-        Self(Arc::new(Shared { files, client_auth, current, rejections }))
+        Self(Arc::new(Shared {
+            files,
+            client_auth,
+            current,
+            rejections,
+            reloading: Mutex::default(),
+        }))
     }
 
     /// Returns the paths of the files.
@@ -112,14 +151,34 @@ impl Tls {
         &self.0.files
     }
 
-    /// Returns our certificate if it is that of a joined agent.
+    /// Loads the files again now. This blocks.
+    ///
+    /// # Errors
+    /// Names the unusable file. The previous files then stay in use.
+    pub fn reload(&self) -> Result<(), LoadError> {
+        self.0.reload()
+    }
+
+    /// Returns our certificate.
+    #[must_use]
+    pub fn leaf(&self) -> Option<join::Leaf> {
+        Some(self.0.current.read().own.as_ref()?.leaf.clone())
+    }
+
+    /// Returns our certificate if it is that of an agent which the masters renew.
     #[must_use]
     pub fn issued(&self) -> Option<join::Issued> {
-        self.0.current.read().own.as_ref()?.issued.clone()
+        join::Issued::of(&self.leaf()?)
+    }
+
+    /// Identifies the authorities in use.
+    #[must_use]
+    pub fn trust(&self) -> Trust {
+        self.0.current.read().trust.clone()
     }
 
     /// Returns the Unix time at which our certificate or one of its issuers expires, or `None` if
-    /// we have no certificate. That of a joined agent counts only while its renewal is overdue.
+    /// we have no certificate. One that we renew counts only while its renewal is overdue.
     #[must_use]
     pub fn expires_at(&self) -> Option<u64> {
         self.0.current.read().own.as_ref().map(configs::OwnCertificate::expires_at)
@@ -128,7 +187,7 @@ impl Tls {
     /// Returns whether our certificate names `host`.
     #[must_use]
     pub fn names_host(&self, host: &str) -> bool {
-        self.0.current.read().own.as_ref().is_some_and(|own| names_host(&own.leaf, host))
+        self.0.current.read().own.as_ref().is_some_and(|own| own.leaf.names_host(host))
     }
 
     /// Runs the server side of a handshake. On failure, returns `None` and logs the reason, at most
@@ -186,10 +245,13 @@ impl Tls {
         })
     }
 
-    /// Returns the current client configuration, for HTTP clients.
+    /// Returns a configuration for HTTP clients, which follows later reloads.
     #[must_use]
     pub fn client_config(&self) -> ClientConfig {
-        ClientConfig::clone(&self.client())
+        let mut config = ClientConfig::clone(&self.client());
+        config.client_auth_cert_resolver = self.0.clone();
+        config.dangerous().set_certificate_verifier(self.0.clone());
+        config
     }
 
     fn client(&self) -> Arc<ClientConfig> {

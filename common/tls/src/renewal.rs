@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::configs::Configs;
 use crate::files::Stamp;
 use crate::{Shared, Tls};
 
@@ -67,9 +66,8 @@ impl Reloader {
     }
 
     fn reload(&mut self, shared: &Shared, stamp: Stamp) {
-        match Configs::load(&shared.files, shared.client_auth) {
-            Ok(configs) => {
-                *shared.current.write() = configs;
+        match shared.reload() {
+            Ok(()) => {
                 if self.stamp.replace(stamp).is_some() {
                     tracing::info!(files = %shared.files, "reloaded the TLS certificates");
                 }

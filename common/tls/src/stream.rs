@@ -62,10 +62,10 @@ impl Stream {
         self.certificate().is_some()
     }
 
-    /// Returns the peer's certificate if it is that of a joined agent.
+    /// Returns the peer's verified certificate.
     #[must_use]
-    pub fn issued(&self) -> Option<crate::join::Issued> {
-        crate::join::Issued::from_der(self.certificate()?)
+    pub fn leaf(&self) -> Option<crate::join::Leaf> {
+        crate::join::Leaf::from_der(self.certificate()?)
     }
 
     /// Returns whether the peer's certificate names `host`.

@@ -1,11 +1,15 @@
 //! TLS flags for the public listener and for connections between masters.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use edge::flag_value::path;
 use tls::{ClientAuth, FileKind, Files, Tls};
 
-use super::ConfigError;
+use super::{Address, Config, ConfigError};
+use crate::authorities::Manager;
+use crate::authorities::store::{PEER_ISSUER, Store};
 
 /// TLS flags. Files are in PEM format and are reloaded when they change.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -19,10 +23,12 @@ pub struct TlsFlags {
     /// CA for client certificates; agents must then present one, and other clients may
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<String>,
-    /// Directory with the intermediate CA that certifies joining agents [default: `issuer` beside
-    /// --tls-cert]
+    /// Directory with the intermediate CAs that certify hosts [default: `issuer` beside --tls-cert]
     #[arg(long, value_name = "DIR", requires = "tls_ca")]
     pub issuer_dir: Option<String>,
+    /// Names that clients use for all masters; a self-managed master adds them to its certificate
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = api_name)]
+    pub api_name: Vec<String>,
     /// Use TLS on --zk-listen too, with --tls-cert; few ZooKeeper clients support it
     #[arg(long, num_args = 0..=1, require_equals = true, requires_if("true", "tls_cert"))]
     #[arg(default_value = "false", default_missing_value = "true")]
@@ -48,6 +54,11 @@ pub struct Identities {
     pub requires_agent_certs: bool,
     /// The directory of the intermediate CA, which need not exist.
     pub issuer_dir: PathBuf,
+    /// Whether that directory has an authority for the Raft port too, so that the masters can
+    /// issue all certificates.
+    pub is_self_managed: bool,
+    /// Further names for the public certificate.
+    pub api_names: Vec<String>,
     /// Whether the ZooKeeper listener uses the public identity.
     pub zk_uses_tls: bool,
     /// The identity for peers; `None` without TLS.
@@ -56,31 +67,53 @@ pub struct Identities {
     pub has_separate_peer_ca: bool,
 }
 
+impl Config {
+    /// Returns a manager of this master's certificates, if the cluster is self-managed.
+    pub(crate) fn certificate_manager(&self) -> Option<Arc<Manager>> {
+        let own = Some(&self.identities).filter(|it| it.is_self_managed)?;
+        let host = |it: &Address| tls::canonical_host(it.host());
+        let public = host(&self.advertise).into_iter().chain(own.api_names.clone());
+        // Other masters dial the address in `--peers`, which need not be the one that it binds.
+        let peer = [host(&self.peer_address()), self.peers.get(&self.id).and_then(host)];
+        let hosts = [public.collect(), peer.into_iter().flatten().collect()];
+        Manager::new(&own.issuer_dir, [own.public.clone()?, own.peer.clone()?], hosts)
+    }
+}
+
 impl TlsFlags {
     /// Loads the certificates and keys.
     pub(super) fn identities(&self) -> Result<Identities, ConfigError> {
-        let public = ["tls-cert", "tls-key", "tls-ca"];
-        let given = [&self.tls_cert, &self.tls_key, &self.tls_ca];
-        let peer = ["peer-tls-cert", "peer-tls-key", "peer-tls-ca"];
-        let peer_paths = [&self.peer_tls_cert, &self.peer_tls_key, &self.peer_tls_ca];
-        let authority = |given: &Option<String>| Files {
-            cert: None,
-            key: None,
-            ca: given.as_deref().map(|it| PathBuf::from(path(it))),
+        let public = files([&self.tls_cert, &self.tls_key, &self.tls_ca]);
+        let peer = files([&self.peer_tls_cert, &self.peer_tls_key, &self.peer_tls_ca]);
+        let issuer_dir = match &self.issuer_dir {
+            Some(dir) => path(dir).into(),
+            None => public.cert.clone().unwrap_or_default().with_file_name("issuer"),
         };
-        Ok(Identities {
-            has_separate_peer_ca: authority(&self.peer_tls_ca)
-                .has_disjoint_cas(&authority(&self.tls_ca)),
-            public: identity(public, given, ClientAuth::Optional)?,
-            requires_agent_certs: self.tls_ca.is_some(),
-            issuer_dir: match &self.issuer_dir {
-                Some(dir) => path(dir).into(),
-                None => PathBuf::from(path(self.tls_cert.as_deref().unwrap_or_default()))
-                    .with_file_name("issuer"),
-            },
-            zk_uses_tls: self.zk_tls,
-            peer: identity(peer, peer_paths, ClientAuth::Required)?,
-        })
+        let store = Store::new(&issuer_dir, [&public, &peer]);
+        let store = store.filter(|_| issuer_dir.join(PEER_ISSUER).exists());
+        if store.is_none() && public.cert.is_some() && !self.api_name.is_empty() {
+            let (path, reason) = (self.api_name.join(","), "needs a self-managed cluster".into());
+            return Err(ConfigError::File { flag: "api-name", path, reason });
+        }
+        let load = || {
+            let flags = ["tls-cert", "tls-key", "tls-ca"];
+            let peer_flags = ["peer-tls-cert", "peer-tls-key", "peer-tls-ca"];
+            Ok(Identities {
+                has_separate_peer_ca: peer.has_disjoint_cas(&public),
+                public: identity(flags, public.clone(), ClientAuth::Optional)?,
+                requires_agent_certs: self.tls_ca.is_some(),
+                issuer_dir: issuer_dir.clone(),
+                is_self_managed: store.is_some(),
+                api_names: self.api_name.clone(),
+                zk_uses_tls: self.zk_tls,
+                peer: identity(peer_flags, peer.clone(), ClientAuth::Required)?,
+            })
+        };
+        // A power failure during a rotation can leave a new key beside the old certificate.
+        let repair = |store: &Store| {
+            store.maintain(Some(&store.accept(None).ok()??), SystemTime::now()).ok()
+        };
+        load().or_else(|error| store.as_ref().and_then(repair).map_or(Err(error), |_| load()))
     }
 
     /// Returns these flags under their Mesos names.
@@ -98,13 +131,20 @@ impl TlsFlags {
     }
 }
 
+fn api_name(text: &str) -> Result<String, &'static str> {
+    tls::canonical_host(text.trim()).ok_or("expected a host name or an IP address")
+}
+
+fn files(given: [&Option<String>; 3]) -> Files {
+    let [cert, key, ca] = given.map(|given| given.as_deref().map(|it| PathBuf::from(path(it))));
+    Files { cert, key, ca }
+}
+
 fn identity(
     flags: [&'static str; 3],
-    given: [&Option<String>; 3],
+    Files { cert, key, ca }: Files,
     clients: ClientAuth,
 ) -> Result<Option<Tls>, ConfigError> {
-    let [cert, key, ca] =
-        given.map(|given| given.as_deref().map(|given| PathBuf::from(path(given))));
     let [cert_flag, key_flag, ca_flag] = flags;
     let fail = |flag, path: String, reason| Err(ConfigError::File { flag, path, reason });
     match (&cert, &ca) {

@@ -1,11 +1,12 @@
 //! Implements `--join`: asks any master of the cluster to add this one as a learner, following
 //! redirects and retrying until it is a member. Without `--replaces`, an operator promotes it.
+//! A master from `holdfast join` has no credential, and the leader chooses its steps.
 
 use std::time::Duration;
 
 use client::{Client, ConfigError, Credential};
 use raft::{Node, Role};
-use schema::{AddMember, MemberId, MemberRole, ReplaceMember, routes};
+use schema::{AddMember, JoinProgress, MemberId, MemberRole, ReplaceMember, routes};
 
 use crate::config::{Config, Join};
 use crate::machine::Replica;
@@ -14,11 +15,16 @@ use crate::machine::Replica;
 const DELAY_INITIAL: Duration = Duration::from_millis(200);
 /// Maximum delay between attempts.
 const DELAY_MAX: Duration = Duration::from_secs(5);
+/// Maximum delay while the leader answers.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that an attempt allows for getting past one silent master.
 const SEARCH_PER_MASTER: Duration = Duration::from_secs(4);
 
 /// Retries until this master is a member. Returns at once if it already is one.
 pub(crate) async fn join_cluster(node: Node<Replica>, join: Join, config: &Config) {
+    if config.identities.is_self_managed && join.credential.is_none() {
+        return Box::pin(join_by_token(node, join, config)).await;
+    }
     let id = config.id;
     let is_member = || node.membership().iter().any(|member| member.id == id);
     let is_voter = || node.membership().iter().any(|it| it.id == id && it.role == Role::Voter);
@@ -56,6 +62,40 @@ pub(crate) async fn join_cluster(node: Node<Replica>, join: Join, config: &Confi
                 last_reason = Some(reason);
             }
             Err(_) => {}
+        }
+        tokio::time::sleep(delay).await;
+        delay = (delay * 2).min(DELAY_MAX);
+    }
+}
+
+/// Asks the leader for each step. A voter asks too, because its predecessor may be left to remove.
+async fn join_by_token(node: Node<Replica>, join: Join, config: &Config) {
+    let body = AddMember { id: config.id.0, peer: config.peer_address().to_string() };
+    if node.membership().is_empty() {
+        node.allow_calls_from(join.masters());
+    }
+    let (mut delay, mut last_reason) = (DELAY_INITIAL, None);
+    loop {
+        let (members, mut join) = (node.membership(), join.clone());
+        // The masters of `--join` may all have been replaced since.
+        let current = members.iter().filter_map(|it| it.advertise.as_ref()?.parse().ok());
+        join.addresses.splice(..0, current);
+        let attempt = async {
+            let client = client(&join, config).map_err(|error| error.to_string())?;
+            client.call(routes::advance_join(&body)).send().await.map_err(|it| it.to_string())
+        };
+        let reason = match attempt.await {
+            Ok(JoinProgress { waiting_for: None, .. }) => return,
+            Ok(JoinProgress { waiting_for: Some(reason), peers, .. }) => {
+                node.allow_calls_from(peers);
+                delay = delay.min(POLL_INTERVAL);
+                reason
+            }
+            Err(reason) => reason,
+        };
+        let is_voter = members.iter().any(|it| it.id == config.id && it.role == Role::Voter);
+        if last_reason.replace(reason.clone()).as_ref() != Some(&reason) && !is_voter {
+            tracing::info!(id = %config.id, waiting_for = reason, "this master does not vote yet");
         }
         tokio::time::sleep(delay).await;
         delay = (delay * 2).min(DELAY_MAX);

@@ -89,7 +89,7 @@ use self::reservations::Reservations;
 use self::table::Table;
 
 /// The highest feature level that this build supports.
-pub const LEVEL: u32 = level::FAILED_DISKS;
+pub const LEVEL: u32 = level::SELF_MANAGEMENT;
 
 /// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -55,6 +55,8 @@ pub(crate) fn decode<T: DeserializeOwned>(response: Response) -> Result<Reply<T>
 #[derive(Debug)]
 pub(crate) struct Client {
     api: ::client::Client,
+    /// The files that `api` uses.
+    pub(super) tls: Option<Tls>,
     agents: agent::AgentSettings,
     /// The address that answered last, and its name in messages.
     leader: Option<(String, String)>,
@@ -78,13 +80,18 @@ impl Client {
     ) -> Result<Self, Failure> {
         let api = ::client::Client::new(masters, credential, tls);
         let api = api.map_err(error::of_config)?.with_deadline(LEADER_TIMEOUT);
-        Ok(Self { is_interactive: std::io::stderr().is_terminal(), ..Self::quiet(api) })
+        Ok(Self {
+            is_interactive: std::io::stderr().is_terminal(),
+            tls: tls.cloned(),
+            ..Self::quiet(api)
+        })
     }
 
     fn quiet(api: ::client::Client) -> Self {
         Self {
             learned: learned::Masters::load(None, api.masters()),
             api,
+            tls: None,
             agents: agent::AgentSettings::default(),
             leader: None,
             is_interactive: false,

@@ -3,8 +3,8 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
-use schema::{CreateToken, CreatedToken, TokenStatus, routes};
+use clap::{Args, Subcommand, ValueEnum};
+use schema::{CreateMasterToken, CreateToken, CreatedToken, TokenStatus, build, routes};
 
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
@@ -21,7 +21,7 @@ pub(crate) enum Command {
     /// List the tokens, and the hosts that have joined with them
     #[command(after_help = "Example: holdfast token list")]
     List(ListFlags),
-    /// Revoke a token that is unused, or whose host has no registered agent
+    /// Revoke a token that is unused, or whose host is neither a member nor a registered agent
     #[command(after_help = "Example: holdfast token revoke 5f0c2a9be1d47733")]
     Revoke {
         /// Id from `holdfast token list`
@@ -29,16 +29,28 @@ pub(crate) enum Command {
     },
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Process {
+    Agent,
+    Master,
+}
+
 /// Flags of `token create`.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Lifetime of the token, at most a day [default: 15m]
+    /// Processes that the host runs; a master's token gives full control of the cluster
+    #[arg(long = "for", value_name = "KIND,…", value_delimiter = ',', default_value = "agent")]
+    processes: Vec<Process>,
+    /// Id of the master to remove once the new one votes
+    #[arg(long, value_name = "ID")]
+    replaces: Option<u64>,
+    /// Lifetime of the token, at most a day, or an hour for a master [default: 15m]
     #[arg(long, value_name = "DURATION", value_parser = mutation::duration)]
     ttl: Option<Duration>,
-    /// Lifetime of each of the agent's certificates [default: 30days]
+    /// Lifetime of each of the host's certificates [default: 30days; for a master, the leader's]
     #[arg(long, value_name = "DURATION", value_parser = mutation::duration)]
     certificate_ttl: Option<Duration>,
-    /// Name or IP address at which others reach the agent [default: the address that it joins from]
+    /// Name or IP address at which others reach the host [default: the address that it joins from]
     #[arg(long)]
     host: Option<String>,
     /// Give the host the identity of this agent (id, id suffix or hostname), which has lost its key
@@ -75,6 +87,10 @@ fn cells(it: &TokenStatus) -> Vec<String> {
 }
 
 async fn create(client: &mut Client, output: Output, flags: Create) -> Result<(), Failure> {
+    let is_master = flags.processes.contains(&Process::Master);
+    if flags.replaces.is_some() && !is_master {
+        return Err(Failure::Usage("token create: --replaces needs --for master".to_owned()));
+    }
     let body = CreateToken {
         ttl_seconds: flags.ttl.map(|it| it.as_secs()),
         certificate_ttl_seconds: flags.certificate_ttl.map(|it| it.as_secs()),
@@ -84,8 +100,19 @@ async fn create(client: &mut Client, output: Output, flags: Create) -> Result<()
             None => None,
         },
     };
-    let created =
-        decode::<CreatedToken>(client.execute(routes::create_token(&body).into()).await?)?;
+    let call = if is_master {
+        routes::create_master_token(&build!(CreateMasterToken {
+            ttl_seconds: body.ttl_seconds,
+            certificate_ttl_seconds: body.certificate_ttl_seconds,
+            host: body.host,
+            agent_id: body.agent_id,
+            replaces: flags.replaces,
+            with_agent: flags.processes.contains(&Process::Agent),
+        }))
+    } else {
+        routes::create_token(&body)
+    };
+    let created = decode::<CreatedToken>(client.execute(call.into()).await?)?;
     print_result(output, &created.json(), &created.token)?;
     if let Some(master) = client.api().leader().filter(|_| std::io::stdout().is_terminal()) {
         anstream::eprintln!("\nBefore {}, run on the new host:", time::date(created.expires_at));

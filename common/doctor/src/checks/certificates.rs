@@ -17,6 +17,11 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
     let mut findings = check(&Subject::Masters, "masters", masters.collect(), now);
     findings.extend(check(&Subject::Agents, "agents", agents.collect(), now));
     findings.extend(missing_issuers(survey));
+    findings.extend(survey.diagnostics.ca_rotation.as_ref().map(|phase| {
+        let message = format!("the rotation of the certificate authorities is unfinished: {phase}");
+        let advice = manual("finish it with `holdfast ca rotate`, which names the awaited hosts");
+        Finding::new(Severity::Warning, Kind::CaRotation, Subject::Masters, message, advice)
+    }));
     findings
 }
 
@@ -56,8 +61,8 @@ fn check(
     });
     let expiring = listed(expiring).map(|names| {
         let message = format!("certificates of {owners} that expire: {names}");
-        let advice = "renew them, or their CA if it expires first, and copy them to the hosts: \
-                      holdfast init renew; a joined agent logs why its renewal fails";
+        let advice = "a host that renews its own certificate logs why that fails; for others, run \
+                      holdfast init renew and copy the files, or renew a CA that expires first";
         Finding::new(
             Severity::Problem,
             Kind::CertificateExpiry,

@@ -51,17 +51,16 @@ fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
             let message = format!("{} does not answer: {reason}", master.address);
             let is_here = |it: &&Member| it.advertise.as_ref() == Some(&master.address);
             if cluster.members.iter().find(is_here).is_some_and(|it| it.answering == Some(true)) {
-                let advice = "it runs and replicates, so check its log, the firewall, packet loss \
-                              and its limit of open files; `holdfast init renew` renews its TLS \
-                              files";
+                let advice = "it runs and replicates, so check its log, the firewall, packet loss, \
+                              its limit of open files and its certificate";
                 return vec![problem(message, advice)];
             }
             let mut steps = vec![manual(
-                "start it, or remove the cause of this error; `holdfast init renew` renews its \
-                 TLS files",
+                "start it, or remove the cause of this error; unless the cluster is self-managed, \
+                 `holdfast init renew` renews its TLS files",
             )];
             // Without a leader, no member can be replaced.
-            steps.extend(cluster.leader().map(|_| replacement(&master.address)));
+            steps.extend(cluster.leader().map(|_| replacement(&master.address, &cluster.members)));
             let (kind, subject) = (Kind::Master, Subject::Masters);
             return vec![Finding::new(Severity::Problem, kind, subject, message, steps)];
         }
@@ -82,11 +81,14 @@ fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
 }
 
 /// Only the operator knows the new host and the directory, so the step has no command for scripts.
-fn replacement(address: &str) -> Step {
+fn replacement(address: &str, members: &[Member]) -> Step {
+    let member = members.iter().find(|it| it.advertise.as_deref() == Some(address));
+    let id = member.map_or_else(|| "ID".to_owned(), |it| it.id.to_string());
     let host = address.rsplit_once(':').map_or(address, |it| it.0).trim_matches(['[', ']']);
     manual(format!(
-        "if it is lost, run `holdfast init replace {host} NEW_HOST --out DIR` and follow its \
-         steps; see \"Replace a master\" in docs/operate/hosts.md"
+        "if it is lost, run `holdfast token create --for master --replaces {id}`; see \"Replace a \
+         master\" in docs/operate/hosts.md. A cluster that is not self-managed needs `holdfast \
+         init replace {host} NEW_HOST --out DIR`"
     ))
 }
 
@@ -171,7 +173,7 @@ fn voters(members: &[Member]) -> Option<Finding> {
         }
         _ => return None,
     };
-    Some(note(message, "add a master: holdfast init add --masters HOST --out DIR"))
+    Some(note(message, "add a master: holdfast token create --for master"))
 }
 
 fn clocks(masters: &[Master]) -> Option<Finding> {

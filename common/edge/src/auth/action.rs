@@ -118,6 +118,12 @@ actions! {
     ManageServers "manage_servers" "servers" Whole;
     /// Cause failovers with a live drill (Holdfast extension). Only a rule grants it.
     RunDrill "run_drills" "servers" Whole;
+    /// Create tokens for masters, which get all keys (Holdfast extension). Only a rule grants it.
+    JoinMasters "join_masters" "servers" Whole;
+    /// Rotate the authorities and issue certificates (Holdfast extension). Only a rule grants it.
+    ManageAuthorities "manage_authorities" "servers" Whole;
+    /// Change the shared settings (Holdfast extension). Only a rule grants it.
+    ManageSettings "manage_settings" "flags" Whole;
     /// Replace the ACLs (Holdfast extension).
     ManageAcls "manage_acls" "acls" Whole;
     /// Enable or disable the role guard of a role (Holdfast extension).
@@ -266,3 +272,9 @@ pub(super) const ENDPOINT_PATHS: &[&str] = &[
     "/metrics/snapshot",
     "/monitor/statistics",
 ];
+
+impl Action {
+    /// The actions of self-managed clusters, each of which gives full control.
+    pub const SELF_MANAGEMENT: [Self; 3] =
+        [Self::JoinMasters, Self::ManageAuthorities, Self::ManageSettings];
+}

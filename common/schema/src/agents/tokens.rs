@@ -39,7 +39,7 @@ pub struct TokenStatus {
     pub expires_at: Option<f64>,
     /// The host that it is for.
     pub host: Option<String>,
-    /// The principal of its agent.
+    /// The principal of its agent. For a master, `master`, followed by its id once it has one.
     pub principal: Option<String>,
 }
 
@@ -95,4 +95,7 @@ pub struct RenewCertificate {
 pub struct AgentSettings {
     /// The masters' `agent-settings.toml`. If they have none, an agent keeps its settings.
     pub toml: Option<String>,
+    /// The changes of `holdfast settings`, in which null returns a flag to its default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlay: Option<std::collections::BTreeMap<String, Option<String>>>,
 }

@@ -1,14 +1,17 @@
 //! The masters and changes of their membership.
 //!
+//! - `authorities.rs`: joining masters, and certificate authorities
 //! - `drills.rs`: live drills
 //! - `fitness.rs`: whether each master could lead
 
+mod authorities;
 mod drills;
 mod fitness;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::authorities::*;
 pub use self::drills::*;
 pub use self::fitness::*;
 

@@ -1,11 +1,11 @@
-//! The certificates of joined agents. The subject holds the agent's principal, token and host, so
-//! that restored masters can learn them again. Of a signing request, only the key is used.
+//! Issues certificates. An agent's subject holds its principal, token and host, so that restored
+//! masters can learn them again. Of a signing request, only the key is used.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair,
-    KeyUsagePurpose, PublicKeyData as _, SigningKey as _, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod,
+    KeyPair, KeyUsagePurpose, PublicKeyData as _, SigningKey as _, SubjectPublicKeyInfo,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
@@ -14,13 +14,12 @@ use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::FromDer as _;
 
-use super::{certificates, digest, text, token};
+use super::leaf::{BACKDATING, INIT_AGENT, JOINED_AGENT, Leaf, MASTER};
+use super::{certificates, digest, is_signed_by, key_of, text, token};
 use crate::configs::parse;
 
-/// The organization in the subject of a joined agent.
-const MARKER: &str = "Holdfast joined agent";
-/// Allows for hosts whose clocks are behind.
-const BACKDATING: Duration = Duration::from_secs(24 * 3600);
+/// An authority is not renewed, so it is valid for the life of a cluster.
+const AUTHORITY_LIFETIME: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 /// The position of `issuer` in a `TBSCertificate` of version 3 (RFC 5280, section 4.1).
 const ISSUER_FIELD: usize = 3;
 
@@ -35,57 +34,79 @@ pub struct Grant {
     pub host: String,
     /// The time from issue to expiry.
     pub lifetime: Duration,
+    /// Whether the agent is from `holdfast init`, and so needs its credential too.
+    pub is_from_init: bool,
 }
 
-/// A certificate that claims to be that of a joined agent. Parsing does not verify it.
+/// A certificate that claims to be that of an agent. Parsing does not verify it.
 #[derive(Debug, Clone)]
 pub struct Issued {
     /// The claims.
     pub grant: Grant,
-    /// The hash of the public key.
-    pub key: String,
-    valid_from: SystemTime,
-    expires_at: SystemTime,
-    der: CertificateDer<'static>,
+    /// The certificate.
+    pub leaf: Leaf,
 }
 
 impl Issued {
     /// Parses the first certificate of a chain.
     #[must_use]
     pub fn from_pem(pem: &str) -> Option<Self> {
-        Self::from_der(certificates(pem).ok()?.first()?)
+        Self::of(&Leaf::from_pem(pem)?)
     }
 
-    pub(crate) fn from_der(der: &CertificateDer<'static>) -> Option<Self> {
-        let certificate = parse(der)?;
+    /// Reads the claims of a certificate.
+    #[must_use]
+    pub fn of(leaf: &Leaf) -> Option<Self> {
+        let certificate = parse(&leaf.der)?;
         let names = certificate.subject().iter_attributes().map(|it| it.as_str().ok());
         let names: Vec<&str> = names.collect::<Option<_>>()?;
-        let [host, MARKER, token_id, principal] = names[..] else { return None };
-        let validity = certificate.validity();
-        let [start, end] = [validity.not_before, validity.not_after]
-            .map(|time| Duration::from_secs(time.timestamp().try_into().unwrap_or(0)));
+        let [host, marker @ (JOINED_AGENT | INIT_AGENT), token_id, principal] = names[..] else {
+            return None;
+        };
         let [host, token_id, principal] = [host, token_id, principal].map(str::to_owned);
-        let lifetime = end.checked_sub(start + BACKDATING)?;
-        Some(Self {
-            grant: Grant { token_id, principal, host, lifetime },
-            key: digest(certificate.public_key().raw),
-            valid_from: UNIX_EPOCH + start,
-            expires_at: UNIX_EPOCH + end,
-            der: der.clone(),
-        })
+        let (lifetime, is_from_init) = (leaf.lifetime, marker == INIT_AGENT);
+        let grant = Grant { token_id, principal, host, lifetime, is_from_init };
+        Some(Self { grant, leaf: leaf.clone() })
     }
+}
 
-    /// Returns whether the agent should renew it: a third of its lifetime has passed, or it is not
-    /// valid yet because the clock of the master that issued it was ahead.
-    #[must_use]
-    pub fn is_due(&self, now: SystemTime) -> bool {
-        now < self.valid_from || now + self.grant.lifetime * 2 / 3 >= self.expires_at
-    }
+/// The contents of a new certificate.
+#[derive(Debug, Clone, Copy)]
+pub enum Subject<'a> {
+    /// An agent that the masters renew.
+    Agent(&'a Grant),
+    /// A master that renews its own certificates: its names, the host's first, and the lifetime.
+    Master(&'a [String], Duration),
+    /// Anybody else, likewise.
+    Other(&'a [String], Duration),
+}
 
-    /// Returns whether half of the lifetime has passed, which means that renewals fail.
-    pub(crate) fn is_overdue(&self, now: SystemTime) -> bool {
-        now + self.grant.lifetime / 2 >= self.expires_at
-    }
+/// Returns a new private key in PEM form.
+pub fn generate_key() -> Result<String, String> {
+    KeyPair::generate().map(|key| key.serialize_pem()).map_err(text)
+}
+
+/// Returns the certificate of a root authority, which allows one intermediate authority.
+pub fn sign_root(key_pem: &str, title: &str, now: SystemTime) -> Result<String, String> {
+    let key = KeyPair::from_pem(key_pem).map_err(text)?;
+    authority_params(title, 1, now).self_signed(&key).map(|it| it.pem()).map_err(text)
+}
+
+fn authority_params(title: &str, intermediates_max: u8, now: SystemTime) -> CertificateParams {
+    let mut params = common_params(title, now, AUTHORITY_LIFETIME);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(intermediates_max));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn common_params(name: &str, now: SystemTime, lifetime: Duration) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = (now - BACKDATING).into();
+    params.not_after = (now + lifetime).into();
+    // The default serial number is derived from the key, so a renewal would repeat it.
+    params.serial_number = Some(Sha256::digest(format!("{name} {now:?}"))[..16].to_vec().into());
+    params
 }
 
 /// A public key whose owner has signed a request for one token.
@@ -113,6 +134,12 @@ impl SigningRequest {
         SubjectPublicKeyInfo::from_der(info.subject_pki.raw).map(Self).map_err(text)
     }
 
+    /// Returns the request for a key that the caller has.
+    pub fn of_key(key_pem: &str) -> Result<Self, String> {
+        let key = KeyPair::from_pem(key_pem).map_err(text)?;
+        SubjectPublicKeyInfo::from_der(&key.subject_public_key_info()).map(Self).map_err(text)
+    }
+
     /// Returns the hash of the public key.
     #[must_use]
     pub fn key(&self) -> String {
@@ -120,7 +147,7 @@ impl SigningRequest {
     }
 }
 
-/// The intermediate authority of the masters.
+/// An authority with its key.
 pub struct Issuer {
     signer: rcgen::Issuer<'static, KeyPair>,
     /// Its subject, in DER.
@@ -147,38 +174,56 @@ impl Issuer {
         Ok(Self { signer: rcgen::Issuer::new(params, key), subject, chain })
     }
 
-    /// Returns a new certificate, followed by the issuer's, in PEM form.
+    /// Returns a new certificate in PEM form, followed by the issuer's unless that is a root.
     pub fn issue(
         &self,
-        grant: &Grant,
+        subject: Subject<'_>,
         request: &SigningRequest,
         now: SystemTime,
     ) -> Result<String, String> {
-        let mut params = CertificateParams::new([grant.host.clone()]).map_err(text)?;
-        for (kind, name) in [
-            (DnType::CommonName, grant.host.as_str()),
-            (DnType::OrganizationName, MARKER),
-            (DnType::OrganizationalUnitName, grant.token_id.as_str()),
-            // The attribute `userId` of RFC 4519.
-            (
-                DnType::CustomDnType(vec![0, 9, 2342, 19_200_300, 100, 1, 1]),
-                grant.principal.as_str(),
-            ),
-        ] {
-            params.distinguished_name.push(kind, name);
+        let (names, lifetime) = match subject {
+            Subject::Agent(grant) => (std::slice::from_ref(&grant.host), grant.lifetime),
+            Subject::Master(names, lifetime) | Subject::Other(names, lifetime) => (names, lifetime),
+        };
+        let mut params = common_params(names.first().ok_or("expected a host")?, now, lifetime);
+        params.subject_alt_names = CertificateParams::new(names).map_err(text)?.subject_alt_names;
+        let name = &mut params.distinguished_name;
+        match subject {
+            Subject::Agent(grant) => {
+                let marker = if grant.is_from_init { INIT_AGENT } else { JOINED_AGENT };
+                name.push(DnType::OrganizationName, marker);
+                name.push(DnType::OrganizationalUnitName, grant.token_id.as_str());
+                // The attribute `userId` of RFC 4519.
+                let user_id = DnType::CustomDnType(vec![0, 9, 2342, 19_200_300, 100, 1, 1]);
+                name.push(user_id, grant.principal.as_str());
+            }
+            Subject::Master(..) => name.push(DnType::OrganizationName, MASTER),
+            Subject::Other(..) => {}
         }
         params.is_ca = IsCa::ExplicitNoCa;
-        params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        params.not_before = (now - BACKDATING).into();
-        params.not_after = (now + grant.lifetime).into();
-        // The default serial number is derived from the key, so a renewal would repeat it.
-        let unique = Sha256::digest(format!("{} {now:?}", grant.token_id));
-        params.serial_number = Some(unique[..16].to_vec().into());
-        let certificate = params.signed_by(&request.0, &self.signer).map_err(text)?;
-        Ok(token::pem(&[self.with_issuer_name(certificate.der())?]) + &token::pem(&self.chain))
+        self.sign(params, request)
+    }
+
+    /// Returns the certificate of an intermediate authority.
+    pub fn delegate(&self, key_pem: &str, title: &str, now: SystemTime) -> Result<String, String> {
+        self.sign(authority_params(title, 0, now), &SigningRequest::of_key(key_pem)?)
+    }
+
+    fn sign(&self, mut params: CertificateParams, key: &SigningRequest) -> Result<String, String> {
+        params.use_authority_key_identifier_extension = true;
+        let certificate = params.signed_by(&key.0, &self.signer).map_err(text)?;
+        let is_root = parse(&self.chain[0]).is_some_and(|it| it.issuer() == it.subject());
+        let chain = if is_root { String::new() } else { token::pem(&self.chain) };
+        Ok(token::pem(&[self.with_issuer_name(certificate.der())?]) + &chain)
+    }
+
+    /// Returns the hash of its public key.
+    #[must_use]
+    pub fn key(&self) -> String {
+        key_of(&self.chain[0])
     }
 
     /// Puts this authority's subject in a certificate, and signs it again. Verifiers compare names
@@ -204,9 +249,8 @@ impl Issuer {
 
     /// Returns whether this authority has signed a certificate, which may have expired.
     #[must_use]
-    pub fn has_signed(&self, issued: &Issued) -> bool {
-        let both = parse(&issued.der).zip(parse(&self.chain[0]));
-        both.is_some_and(|(leaf, own)| leaf.verify_signature(Some(own.public_key())).is_ok())
+    pub fn has_signed(&self, leaf: &Leaf) -> bool {
+        is_signed_by(&leaf.der, &self.chain[0])
     }
 }
 
@@ -226,14 +270,16 @@ fn write_sequence(items: &[Vec<u8>]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use super::*;
-    use crate::join::Authorities;
+    use crate::join::{Authorities, Holder};
 
     #[test]
     fn an_issuer_may_repeat_an_attribute_and_constrain_names() {
         let [root_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
         let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let root = Authorities::parse(&params.self_signed(&root_key).unwrap().pem()).unwrap();
         let signer = rcgen::Issuer::new(params.clone(), root_key);
         // Both are OU.
@@ -250,9 +296,15 @@ mod tests {
         let request = SigningRequest::verify(&request.unwrap(), "t").unwrap();
         let verify = |issuer: &Issuer, host| {
             let [token_id, principal, host] = ["t", "agent@t", host].map(str::to_owned);
-            let grant = Grant { token_id, principal, host, lifetime: Duration::from_secs(60) };
+            let grant = Grant {
+                token_id,
+                principal,
+                host,
+                lifetime: Duration::from_secs(60),
+                is_from_init: false,
+            };
             let now = SystemTime::now();
-            root.verify(&issuer.issue(&grant, &request, now).unwrap(), now)
+            root.verify(&issuer.issue(Subject::Agent(&grant), &request, now).unwrap(), now)
         };
         assert_eq!(verify(&issuer, "a.example"), Ok(()));
         let outside = "its certificate is outside the name constraints of its CA";
@@ -262,7 +314,7 @@ mod tests {
 
     fn new_issuer() -> Issuer {
         let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
-        params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Constrained(0));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         Issuer::parse(&params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap()
     }
 
@@ -270,17 +322,28 @@ mod tests {
     fn a_certificate_has_its_grant_whatever_the_request_asks_for() {
         let mut params = CertificateParams::new(["master.example".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, "t");
+        params.distinguished_name.push(DnType::OrganizationName, MASTER);
         let pem = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
         SigningRequest::verify(&pem, "other").unwrap_err();
         let request = SigningRequest::verify(&pem, "t").unwrap();
 
         let [token_id, principal, host] = ["t", "agent@t", "fd00::1"].map(str::to_owned);
-        let grant = Grant { token_id, principal, host, lifetime: Duration::from_secs(60) };
+        let grant = Grant {
+            token_id,
+            principal,
+            host,
+            lifetime: Duration::from_secs(60),
+            is_from_init: false,
+        };
         let at = |seconds: u64| UNIX_EPOCH + Duration::from_secs(1_000_000 + seconds);
         let issuer = new_issuer();
-        let issued = Issued::from_pem(&issuer.issue(&grant, &request, at(0)).unwrap()).unwrap();
-        assert_eq!((&issued.grant, &issued.key), (&grant, &request.key()));
-        let named = ["fd00::1", "master.example"].map(|it| crate::names_host(&issued.der, it));
+        let issued =
+            Issued::from_pem(&issuer.issue(Subject::Agent(&grant), &request, at(0)).unwrap())
+                .unwrap();
+        assert_eq!(issued.grant, grant);
+        let issued = issued.leaf;
+        assert_eq!((issued.holder, &issued.key), (Holder::Agent, &request.key()));
+        let named = ["fd00::1", "master.example"].map(|it| issued.names_host(it));
         assert_eq!(named, [true, false]);
         assert!(issuer.has_signed(&issued) && !new_issuer().has_signed(&issued));
         assert_eq!([19, 20].map(|it| issued.is_due(at(it))), [false, true]);

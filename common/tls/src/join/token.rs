@@ -1,5 +1,5 @@
-//! A token is `hf1.PIN.SECRET.CHECKSUM`. The checksum tells a mistyped token from one of another
-//! cluster.
+//! A token is `PREFIX.PIN.SECRET.CHECKSUM`. The checksum tells a mistyped token from one of
+//! another cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,16 +10,36 @@ use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 
-use super::{certificates, digest, text};
+use super::{Leaf, certificates, digest, is_signed_by, key_of, text};
 use crate::configs::{parse, provider};
 use crate::handshake_error::describe;
 use crate::{Files, Tls};
 
-const PREFIX: &str = "hf1";
+/// The processes that a token admits. This only guides `holdfast join`; the masters go by their own
+/// record of the token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// An agent.
+    Agent,
+    /// A master.
+    Master,
+    /// A master, and an agent with [`JoinToken::for_agent`].
+    Both,
+}
+
+impl Purpose {
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::Agent => "hf1",
+            Self::Master => "hfm1",
+            Self::Both => "hfma1",
+        }
+    }
+}
 
 /// The certificate authorities of a cluster.
-#[derive(Debug)]
-pub struct Authorities(Vec<CertificateDer<'static>>);
+#[derive(Debug, Clone, Default)]
+pub struct Authorities(pub(crate) Vec<CertificateDer<'static>>);
 
 impl Authorities {
     /// Parses PEM.
@@ -58,7 +78,33 @@ impl Authorities {
     }
 
     fn keys(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(|der| parse(der).map_or(digest(""), |it| digest(it.public_key().raw)))
+        self.0.iter().map(key_of)
+    }
+
+    /// Returns the authorities that have signed a certificate directly, whatever its age.
+    #[must_use]
+    pub fn signers_of(&self, leaf: &Leaf) -> Self {
+        Self(self.0.iter().filter(|it| is_signed_by(&leaf.der, it)).cloned().collect())
+    }
+
+    /// Returns whether there is no authority.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Appends the authorities that are missing.
+    #[must_use]
+    pub fn with(mut self, added: &Self) -> Self {
+        self.0.extend(added.clone().without(&self).0);
+        self
+    }
+
+    /// Removes authorities.
+    #[must_use]
+    pub fn without(mut self, removed: &Self) -> Self {
+        self.0.retain(|own| !removed.keys().any(|key| key == key_of(own)));
+        self
     }
 
     /// Returns the certificates, without anything else that their file holds.
@@ -94,6 +140,8 @@ pub(super) fn pem(certificates: &[CertificateDer<'_>]) -> String {
 
 /// A token, as the operator passes it on.
 pub struct JoinToken {
+    /// The processes that it admits.
+    pub purpose: Purpose,
     /// See [`Authorities::pin`].
     pub pin: String,
     /// Random hexadecimal digits.
@@ -101,6 +149,13 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
+    /// Derives the token of the agent on a master's host. It does not reveal the master's token.
+    #[must_use]
+    pub fn for_agent(&self) -> Self {
+        let secret = digest(format!("agent {}", self.secret));
+        Self { purpose: Purpose::Agent, pin: self.pin.clone(), secret }
+    }
+
     /// Returns the hash of the secret.
     #[must_use]
     pub fn digest(&self) -> String {
@@ -116,7 +171,7 @@ impl JoinToken {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let checked = format!("{PREFIX}.{}.{}", self.pin, self.secret);
+        let checked = format!("{}.{}.{}", self.purpose.prefix(), self.pin, self.secret);
         write!(f, "{checked}.{}", &digest(&checked)[..8])
     }
 }
@@ -126,9 +181,13 @@ impl FromStr for JoinToken {
 
     fn from_str(written: &str) -> Result<Self, String> {
         let written = written.trim();
-        let mut parts = written.split('.').skip(1).map(str::to_owned);
-        let token = parts.next().zip(parts.next()).map(|(pin, secret)| Self { pin, secret });
-        token.filter(|token| token.to_string() == written).ok_or_else(|| {
+        let part = |at| written.split('.').nth(at).unwrap_or_default().to_owned();
+        let readings = [Purpose::Agent, Purpose::Master, Purpose::Both].map(|purpose| Self {
+            purpose,
+            pin: part(1),
+            secret: part(2),
+        });
+        readings.into_iter().find(|token| token.to_string() == written).ok_or_else(|| {
             text("the token is mistyped or incomplete; copy the output of `holdfast token create`")
         })
     }
@@ -140,7 +199,9 @@ mod tests {
 
     #[test]
     fn every_changed_or_missing_character_is_noticed() {
-        let written = JoinToken { pin: digest("ca"), secret: "0123".to_owned() }.to_string();
+        let written =
+            JoinToken { purpose: Purpose::Both, pin: digest("ca"), secret: "0123".to_owned() }
+                .to_string();
         assert_eq!(format!(" {written}\r\n").parse::<JoinToken>().unwrap().secret, "0123");
         for at in 0..written.len() {
             for other in ["", "x"] {

@@ -24,6 +24,7 @@ use crate::api::request::error::ApiError;
 use crate::diagnostics;
 use crate::leader::types::stalls::Stall;
 use crate::services::strays::stray_reservations;
+use crate::state::agents::tokens::RotationPhase;
 
 /// Maximum number of instances whose causes are listed.
 const CAUSES_MAX: usize = 1_000;
@@ -47,6 +48,8 @@ pub(crate) fn read(
     (report.undefined_services, report.ambiguous_instances) =
         stray_reservations(&view.state, |it| viewer.can_view(it));
     report.failed_resizes = diagnostics::failed_resizes(&view.state, &viewer);
+    let phase = Some(view.state.rotation_step().phase).filter(|it| *it != RotationPhase::Finished);
+    report.ca_rotation = phase.filter(|_| !viewer.is_confined()).map(|it| it.name().to_owned());
     // A team would otherwise always be warned about the services of other teams.
     if viewer.is_confined() {
         (report.services_down, report.services_hidden) = (0, 0);

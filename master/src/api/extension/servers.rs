@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::api::app::App;
+use crate::api::join::promotion::address;
 use crate::api::render::respond;
 use crate::api::request::audit_buffer;
 use crate::api::request::error::{ApiError, OPERATION_ID};
@@ -26,7 +27,6 @@ use crate::api::request::route::MemberCall;
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, dry_run, execute};
 use crate::auth::Action;
-use crate::config::Address;
 use crate::leader::Leadership;
 use crate::state;
 use crate::state::command::{CommandKind, level};
@@ -235,17 +235,6 @@ fn member(id: u64) -> Result<MasterId, ApiError> {
         0 => Err(ApiError::bad_request("Invalid master id 0: ids start from 1")),
         id => Ok(MasterId(id)),
     }
-}
-
-fn address(text: &str) -> Result<String, ApiError> {
-    let invalid = |reason: &dyn std::fmt::Display| {
-        ApiError::bad_request(format!("Expecting 'peer' to be host:port, found '{text}': {reason}"))
-    };
-    let address: Address = text.parse().map_err(|error| invalid(&error))?;
-    if address.is_wildcard() {
-        return Err(invalid(&"the masters must be able to reach it"));
-    }
-    Ok(address.to_string())
 }
 
 #[cfg(test)]

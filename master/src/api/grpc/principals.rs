@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use agent_protocol::account::Accounts;
+use agent_protocol::settings::Applied;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use proto::holdfast::agent::access_report::Exec;
 use proto::holdfast::agent::principal_service_server::{PrincipalService, PrincipalServiceServer};
-use proto::holdfast::agent::{AccessReport, AccessReported, PrincipalsRequest, PrincipalsUpdate};
+use proto::holdfast::agent::{
+    AccessReport, AccessReported, PrincipalsRequest, PrincipalsUpdate, TrustReport, TrustUpdate,
+};
 use resources::types::id::{AgentId, Principal};
 use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
@@ -15,9 +18,11 @@ use tonic::{Request, Response, Status};
 
 use super::secrets::{Tokens, calling_agent};
 use crate::api::app::App;
+use crate::api::join::issuer;
+use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::truncate;
 use crate::auth::Acls;
-use crate::leader::{self, RequestError};
+use crate::leader::{self, Leadership, RequestError};
 use crate::state::Rule;
 use crate::state::cluster::principals::{PrincipalAction, PrincipalUpdate};
 use crate::state::command::audit::Subject;
@@ -25,6 +30,7 @@ use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr};
 
 const REPORT_BYTES_MAX: usize = 256 << 10;
 const EXECS_MAX: usize = 128;
+const HASH_DIGITS: usize = 64;
 
 /// `holdfast.agent.PrincipalService`.
 pub(crate) struct PrincipalGrpcService {
@@ -59,6 +65,18 @@ struct Follower {
     acls: watch::Receiver<Option<SharedStr>>,
     /// The version of the accounts, and the rules.
     sent: (u64, String),
+    agent_id: AgentId,
+    /// The agent's report of its settings, which lasts as long as the stream.
+    applied: Arc<Option<Applied>>,
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let mut reports = self.app.settings.agents.lock();
+        if reports.get(&self.agent_id).is_some_and(|it| Arc::ptr_eq(it, &self.applied)) {
+            reports.remove(&self.agent_id);
+        }
+    }
 }
 
 impl Follower {
@@ -91,15 +109,53 @@ impl PrincipalService for PrincipalGrpcService {
         &self,
         request: Request<PrincipalsRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (metadata, _, PrincipalsRequest { version, run_rules }) = request.into_parts();
+        let (metadata, _, PrincipalsRequest { version, run_rules, settings }) =
+            request.into_parts();
         let (tokens, headers) = (Arc::clone(&self.tokens), metadata.into_headers());
-        calling_agent(&tokens, &headers)?;
+        let agent_id = calling_agent(&tokens, &headers)?;
+        let applied = Arc::new(serde_json::from_str(&settings).ok());
+        self.app.settings.agents.lock().insert(agent_id.clone(), Arc::clone(&applied));
         let (accounts, acls) = (self.app.handle.accounts(), self.app.handle.acls());
-        let start =
-            Follower { app: Arc::clone(&self.app), accounts, acls, sent: (version, run_rules) };
+        let start = Follower {
+            app: Arc::clone(&self.app),
+            accounts,
+            acls,
+            sent: (version, run_rules),
+            agent_id,
+            applied,
+        };
         let changes = stream::unfold(start, |mut it| async move { Some((it.next().await?, it)) });
         let update = move |update| calling_agent(&tokens, &headers).map(|_| update);
         Ok(Response::new(changes.map(update).boxed()))
+    }
+
+    async fn await_rotation(
+        &self,
+        request: Request<TrustReport>,
+    ) -> Result<Response<TrustUpdate>, Status> {
+        let (metadata, extensions, report) = request.into_parts();
+        let agent_id = calling_agent(&self.tokens, &metadata.into_headers())?;
+        let App { handle, config, authorities, .. } = &*self.app;
+        let manager = authorities.as_ref().ok_or_else(|| Status::unimplemented("not converted"))?;
+        let unavailable = || Status::unavailable("this master does not lead");
+        // An agent from `init` gets its record here, so that its removal revokes it.
+        if let Some(issued) = extensions.get::<ClientCertified>().and_then(|it| it.issued.clone()) {
+            let record = Box::pin(issuer::identify(handle, &config.identities, &issued)).await;
+            record
+                .map_err(|it| Status::permission_denied(it.to_string()))?
+                .ok_or_else(unavailable)?;
+        }
+        if report.authorities.len().max(report.issuer.len()) > HASH_DIGITS {
+            return Err(Status::invalid_argument("expected two hashes"));
+        }
+        let trust = tls::Trust::new(report.authorities, report.issuer);
+        let Leadership::Leading { term } = handle.leadership() else { return Err(unavailable()) };
+        manager.agents.lock().insert(agent_id, (term, trust.clone()));
+        let mut changes = manager.wanted.subscribe();
+        let due = changes.wait_for(|it| it.as_ref().is_some_and(|it| !it.is_met_by(&trust))).await;
+        let wanted = due.ok().and_then(|it| it.clone()).ok_or_else(unavailable)?;
+        let needs_certificate = wanted.needs_certificate(&trust);
+        Ok(Response::new(TrustUpdate { authorities: wanted.pem, needs_certificate }))
     }
 
     async fn report(

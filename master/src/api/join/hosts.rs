@@ -7,18 +7,20 @@ use std::time::{Duration, SystemTime};
 use axum::response::Response;
 use http::header::AUTHORIZATION;
 use resources::types::id::Principal;
-use schema::{AgentSettings, CertificateChain, JoinRequest, JoinResponse, RenewCertificate};
-use tls::join::{Issued, JoinToken, SigningRequest};
+use schema::{CertificateChain, JoinRequest, JoinResponse, RenewCertificate};
+use tls::join::{Issued, JoinToken, SigningRequest, Subject};
 
 use super::issuer::{self, IssuerFiles};
-use super::{body, check_not_master, propose, refused, wall_time};
+use super::{body, certified, check_not_master, pending_masters, propose, refused, wall_time};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::leader::{Consistency, View};
 use crate::state::State;
-use crate::state::agents::tokens::{AGENT_PREFIX, Token, TokenCommand, TokenRefusal, TokenUse};
+use crate::state::agents::tokens::{
+    AGENT_PREFIX, RotationPhase, Token, TokenCommand, TokenKind, TokenRefusal, TokenUse,
+};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -28,38 +30,83 @@ pub(crate) async fn authorities(app: &App, request: &ApiRequest) -> Result<Respo
     respond::json(request, &CertificateChain { pem: found.pem() })
 }
 
+/// A request to join, of either kind of host.
+pub(super) struct Candidate {
+    pub(super) view: View,
+    pub(super) claim: TokenUse,
+    signing: SigningRequest,
+    /// The address that the host must connect from, unless the token names the host.
+    source: Option<IpAddr>,
+}
+
+impl Candidate {
+    pub(super) async fn read(
+        app: &App,
+        request: &ApiRequest,
+        body: &JoinRequest,
+    ) -> Result<Self, ApiError> {
+        let text: JoinToken = body.token.parse().map_err(|it| ApiError::invalid("token", it))?;
+        let address = body.address.parse().map_err(|it| ApiError::invalid("address", it))?;
+        let (id, digest, address) = (text.id(), text.digest(), IpAddr::to_canonical(&address));
+        let signing = signing_request(&body.signing_request, &id)?;
+        let view = app.view(request, Consistency::Linearizable).await?;
+        let token = view.state.token(&id);
+        let named = token.ok_or_else(|| refused(app, request, TokenRefusal::Unknown))?.host.clone();
+        let source = named.is_none().then_some(address);
+        let host = named.unwrap_or_else(|| address.to_string());
+        let claim = TokenUse { id, digest, host, key: signing.key(), previous: None };
+        Ok(Self { view, claim, signing, source })
+    }
+
+    /// Returns the state after the command. Every check comes before the proposal, so that a
+    /// refusal does not use up the token.
+    pub(super) fn draft(&self, command: &TokenCommand) -> Result<State, TokenRefusal> {
+        let mut draft = State::clone(&self.view.state);
+        draft.change_token(wall_time(), command).map(|()| draft)
+    }
+
+    pub(super) fn check_source(&self, request: &ApiRequest) -> Result<(), TokenRefusal> {
+        self.source.map_or(Ok(()), |address| check_source(address, &request.source.0))
+    }
+}
+
 pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let body: JoinRequest = body(request).await?;
     let refuse = |refusal| refused(app, request, refusal);
-    let text: JoinToken = body.token.parse().map_err(|it| ApiError::invalid("token", it))?;
-    let address: IpAddr = body.address.parse().map_err(|it| ApiError::invalid("address", it))?;
-    let (id, digest, address) = (text.id(), text.digest(), address.to_canonical());
-    let signing = signing_request(&body.signing_request, &id)?;
+    let candidate = Candidate::read(app, request, &body).await?;
+    let TokenUse { id, host, key, .. } = candidate.claim.clone();
     let earlier = body.certificate.as_deref().and_then(Issued::from_pem);
     if earlier.as_ref().is_some_and(|it| it.grant.token_id == id) {
         return Err(refuse(TokenRefusal::Used));
     }
-    let view = app.view(request, Consistency::Linearizable).await?;
-    let token = view.state.token(&id).ok_or_else(|| refuse(TokenRefusal::Unknown))?;
-    let host = token.host.clone().unwrap_or_else(|| address.to_string());
-    let key = signing.key();
-    let previous = previous_principal(app, request, earlier.filter(|it| it.key == key)).await?;
-    let command =
-        TokenCommand::Use(TokenUse { id: id.clone(), digest, host: host.clone(), key, previous });
-
-    // Every check comes before the proposal, so that a refusal does not use up the token.
-    let mut draft = State::clone(&view.state);
-    draft.change_token(wall_time(), &command).map_err(refuse)?;
-    check_not_master(app, &host).map_err(refuse)?;
-    if token.host.is_none() {
-        check_source(address, &request.source.0).map_err(refuse)?;
+    let earlier = earlier.filter(|it| it.leaf.key == key && !it.grant.is_from_init);
+    let previous = previous_principal(app, request, earlier).await?;
+    let claim = TokenUse { previous, ..candidate.claim.clone() };
+    // Whoever has a master's key gains nothing from another certificate for that host.
+    let master = certified(request).and_then(|it| it.master.as_ref());
+    let is_beside_master = master.is_some_and(|it| it.names.first() == Some(&host));
+    let command = if is_beside_master {
+        TokenCommand::UseBesideMaster(claim)
+    } else {
+        TokenCommand::Use(claim)
+    };
+    let draft = candidate.draft(&command).map_err(refuse)?;
+    if !is_beside_master {
+        check_not_master(app, &host).map_err(refuse)?;
+        if pending_masters(app, &draft).iter().any(|(_, it)| it.host.as_ref() == Some(&host)) {
+            return Err(refuse(TokenRefusal::MasterHost(host)));
+        }
     }
+    candidate.check_source(request).map_err(refuse)?;
+    let Candidate { view, signing, .. } = candidate;
     let used = draft.token(&id).ok_or_else(|| refuse(TokenRefusal::Unknown))?;
     check_has_left(&view, used.principal.as_ref(), &host).await.map_err(refuse)?;
     let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
     issue(&files, used, &signing).map_err(refuse)?;
     propose(app, request, command).await?;
 
+    // From now on a rotation waits for this host, so the files cannot fall two phases behind.
+    let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
     let token = app.handle.token(&id).ok_or(ApiError::NoLeader)?;
     let response = JoinResponse {
         certificate: issue(&files, &token, &signing).map_err(refuse)?,
@@ -116,22 +163,16 @@ fn check_source(claimed: IpAddr, source: &str) -> Result<(), TokenRefusal> {
 pub(crate) async fn renew(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let (token, signing) = authenticate(app, request).await?;
     let refuse = |refusal| refused(app, request, refusal);
-    token.host.iter().try_for_each(|host| check_not_master(app, host)).map_err(refuse)?;
+    if let Some(host) = token.host.as_ref().filter(|_| token.kind == TokenKind::Agent) {
+        check_not_master(app, host).map_err(refuse)?;
+    }
     let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
     let pem = issue(&files, &token, &signing).map_err(refuse)?;
     respond::json(request, &CertificateChain { pem })
 }
 
-/// Returns the agents' shared settings. They may hold secrets, so only a joined agent gets them.
-pub(crate) async fn settings(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
-    authenticate(app, request).await?;
-    let toml = issuer::agent_settings(&app.config.identities).await;
-    let toml = toml.map_err(|refusal| refused(app, request, refusal))?;
-    respond::json(request, &schema::build!(AgentSettings { toml }))
-}
-
-/// Returns the token of the joined agent whose key has signed the request.
-async fn authenticate(
+/// Returns the record of the agent whose key has signed the request.
+pub(crate) async fn authenticate(
     app: &App,
     request: &mut ApiRequest,
 ) -> Result<(Token, SigningRequest), ApiError> {
@@ -139,12 +180,29 @@ async fn authenticate(
     let issued = Issued::from_pem(&body.certificate)
         .ok_or_else(|| ApiError::invalid("certificate", "expected that of a joined agent"))?;
     let signing = signing_request(&body.signing_request, &issued.grant.token_id)?;
-    if signing.key() != issued.key {
+    if signing.key() != issued.leaf.key {
         return Err(ApiError::invalid("signing_request", "expected the certificate's key"));
     }
     // A deposed leader may have missed a revocation.
-    app.view(request, Consistency::Linearizable).await?;
-    let token = identify(app, request, &issued).await?;
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let mut token = identify(app, request, &issued).await?;
+    if token.kind == TokenKind::Init {
+        // `init remove` withdraws the credential, and `init renew` may change the lifetime.
+        let credentials = app.config.authenticator.principals().file();
+        token.is_revoked |= !credentials.names().any(|it| Some(it) == token.principal.as_ref());
+        let files = IssuerFiles::load(&app.config.identities).await;
+        let is_trusted = files.is_ok_and(|it| it.has_signed(&issued));
+        if is_trusted {
+            token.certificate_seconds = issued.grant.lifetime.as_secs();
+        }
+        // Whoever had the old authority could create such a record, and `token list` omits it. So
+        // only a registered agent passes through a rotation.
+        if !is_trusted || view.state.rotation_step().phase != RotationPhase::Finished {
+            let host = token.host.as_deref().unwrap_or_default();
+            let mut agents = view.state.agents();
+            token.is_revoked |= !agents.any(|it| it.principal == token.principal && it.is_on(host));
+        }
+    }
     if token.is_revoked {
         return Err(refused(app, request, TokenRefusal::Revoked));
     }
@@ -156,7 +214,7 @@ async fn identify(app: &App, request: &ApiRequest, issued: &Issued) -> Result<To
     token.map_err(|refusal| refused(app, request, refusal))?.ok_or(ApiError::NoLeader)
 }
 
-fn signing_request(pem: &str, token_id: &str) -> Result<SigningRequest, ApiError> {
+pub(super) fn signing_request(pem: &str, token_id: &str) -> Result<SigningRequest, ApiError> {
     SigningRequest::verify(pem, token_id).map_err(|it| ApiError::invalid("signing_request", it))
 }
 
@@ -167,7 +225,8 @@ fn issue(
     signing: &SigningRequest,
 ) -> Result<String, TokenRefusal> {
     let (grant, now) = (issuer::grant(token).ok_or(TokenRefusal::Unknown)?, SystemTime::now());
-    let pem = files.issuer.issue(&grant, signing, now).map_err(TokenRefusal::NoIssuer)?;
+    let pem =
+        files.issuer.issue(Subject::Agent(&grant), signing, now).map_err(TokenRefusal::NoIssuer)?;
     files.authorities.verify(&pem, now).map_err(|it| TokenRefusal::UnfitIssuer(grant.host, it))?;
     Ok(pem)
 }

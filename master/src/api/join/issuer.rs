@@ -8,8 +8,8 @@ use tls::join::{Authorities, Grant, Issued, Issuer};
 
 use crate::config::Identities;
 use crate::leader::{Consistency, Handle, Request};
-use crate::state::agents::tokens::{Token, TokenCommand, TokenRefusal};
-use crate::state::command::{CommandKind, level};
+use crate::state::agents::tokens::{Token, TokenCommand, TokenKind, TokenRefusal};
+use crate::state::command::CommandKind;
 
 /// The files that a master needs to let hosts join.
 pub(crate) struct IssuerFiles {
@@ -20,6 +20,11 @@ pub(crate) struct IssuerFiles {
 }
 
 impl IssuerFiles {
+    pub(super) fn has_signed(&self, Issued { grant, leaf }: &Issued) -> bool {
+        self.issuer.has_signed(leaf)
+            || grant.is_from_init && !self.authorities.signers_of(leaf).is_empty()
+    }
+
     pub(crate) async fn load(identities: &Identities) -> Result<Self, TokenRefusal> {
         let authorities = authorities(identities).await?;
         let dir = identities.issuer_dir.clone();
@@ -77,6 +82,7 @@ pub(super) fn grant(token: &Token) -> Option<Grant> {
         principal: token.principal.as_ref()?.as_str().to_owned(),
         host: token.host.clone()?,
         lifetime: Duration::from_secs(token.certificate_seconds),
+        is_from_init: token.kind == TokenKind::Init,
     })
 }
 
@@ -89,31 +95,35 @@ pub(crate) async fn identify(
 ) -> Result<Option<Token>, TokenRefusal> {
     let id = &issued.grant.token_id;
     if handle.token(id).is_none_or(|it| it.key.is_none() && !it.is_revoked) {
-        // A restore has lost the join, and only the issuer's signature shows that it took place.
-        if !IssuerFiles::load(identities).await?.issuer.has_signed(issued) {
+        // The agent is from `init`, or a restore has lost its join. Only the signature is evidence.
+        if !IssuerFiles::load(identities).await?.has_signed(issued) {
             return Err(TokenRefusal::Unknown);
         }
         if adopt(handle, issued).await.is_none() {
             return Ok(None);
         }
     }
-    let token = handle.token(id).filter(|it| it.key.as_ref() == Some(&issued.key));
+    let token = handle.token(id).filter(|it| it.key.as_ref() == Some(&issued.leaf.key));
     token.map(Some).ok_or(TokenRefusal::Unknown)
 }
 
-async fn adopt(handle: &Handle, Issued { grant, key, .. }: &Issued) -> Option<()> {
-    let view = handle.view(Consistency::Linearizable).await.ok();
+async fn adopt(handle: &Handle, Issued { grant, leaf }: &Issued) -> Option<()> {
+    let view = handle.view(Consistency::Linearizable).await.ok()?;
     let token = Token {
         id: grant.token_id.clone(),
         digest: String::new(),
         expires_at: Timestamp::default(),
-        incarnation: view.filter(|it| it.state.level() >= level::JOIN_TOKENS)?.state.incarnation(),
+        incarnation: view.state.incarnation(),
         certificate_seconds: grant.lifetime.as_secs(),
         host: Some(grant.host.clone()),
         principal: Some(Principal::new(grant.principal.as_str())),
-        key: Some(key.clone()),
+        key: Some(leaf.key.clone()),
         is_revoked: false,
+        kind: if grant.is_from_init { TokenKind::Init } else { TokenKind::Agent },
     };
     let kind = CommandKind::Token(Box::new(TokenCommand::Adopt(token)));
+    if view.state.level() < kind.required_level() {
+        return None;
+    }
     handle.execute(Request::internal(kind)).await.ok().map(drop)
 }

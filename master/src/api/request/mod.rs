@@ -46,6 +46,7 @@ use parking_lot::Mutex;
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::Type;
 use resources::types::id::Principal;
+use tls::join::{Holder, Issued, Leaf};
 
 use self::error::ApiError;
 use crate::leader::{Caller, Consistency};
@@ -63,8 +64,27 @@ const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 /// A request extension that marks a client with a trusted certificate.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientCertified {
-    /// The certificate, if it is that of a joined agent.
-    pub(crate) issued: Option<std::sync::Arc<tls::join::Issued>>,
+    /// The certificate, if it is that of an agent which the masters renew.
+    pub(crate) issued: Option<std::sync::Arc<Issued>>,
+    /// The id under which the masters may have revoked it.
+    pub(crate) token_id: Option<std::sync::Arc<str>>,
+    /// The certificate, if it is that of a self-managed master.
+    pub(crate) master: Option<std::sync::Arc<Leaf>>,
+}
+
+impl ClientCertified {
+    pub(crate) fn of(stream: &tls::Stream) -> Self {
+        let leaf = stream.leaf();
+        let issued = leaf.as_ref().and_then(Issued::of);
+        // `init` names an agent after its key, which its certificate from 0.5.0 has too.
+        let of_key = || leaf.as_ref()?.key.get(..16);
+        let token_id = issued.as_ref().map(|it| it.grant.token_id.as_str()).or_else(of_key);
+        Self {
+            token_id: token_id.map(Into::into),
+            issued: issued.map(Into::into),
+            master: leaf.filter(|it| it.holder == Holder::Master).map(Into::into),
+        }
+    }
 }
 
 /// A request being handled.

@@ -35,7 +35,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tls::{Parked, Stream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
@@ -57,9 +57,6 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// How often the accept loop tells Raft that the port works.
 const PULSE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The listen backlog. All agents connect at once after a failover. The kernel may cap it.
-const LISTEN_BACKLOG: u32 = 16_384;
-
 /// The HTTP/1.1 buffer size in each direction. It limits the request head and the data buffered for
 /// a slow client.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
@@ -73,23 +70,7 @@ const STREAMS_MAX: u16 = 200;
 ///
 /// Fails if the address does not resolve, is in use or may not be bound.
 pub(crate) async fn bind(address: &Address) -> io::Result<TcpListener> {
-    let mut failure =
-        io::Error::new(io::ErrorKind::InvalidInput, "the host name resolves to no address");
-    for socket_address in lookup_host((address.host(), address.port())).await? {
-        match listen(socket_address) {
-            Ok(listener) => return Ok(listener),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
-}
-
-fn listen(socket_address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if socket_address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Let a restarted master bind while its old connections are in TIME_WAIT.
-    socket.set_reuseaddr(true)?;
-    socket.bind(socket_address)?;
-    socket.listen(LISTEN_BACKLOG)
+    tls::connect::listen(&address.to_string()).await
 }
 
 /// A running listener.
@@ -202,7 +183,7 @@ async fn next_connection(
     loop {
         // A lasting failure recurs without a wait, so no beat falls between two attempts.
         is_failing.store(false, Ordering::Relaxed);
-        match listener.accept().await {
+        match tls::connect::accept(&listener).await {
             Ok((stream, address)) => {
                 // An isolated master closes no socket, so new ones wait in the backlog.
                 tls::silence::ended().await;
@@ -286,11 +267,10 @@ impl Connection {
         } else {
             Place::Undecided
         };
-        let issued = stream.issued().map(Arc::new);
         let client = Client {
             address: self.address,
             kind: self.service.identify(&stream),
-            certified: stream.has_peer_certificate().then_some(ClientCertified { issued }),
+            certified: stream.has_peer_certificate().then(|| ClientCertified::of(&stream)),
             is_driver: libprocess::starts_message(&first[..length]),
             capacity: self.capacity,
         };

@@ -51,7 +51,7 @@ use self::gone::GoneAgent;
 use self::presence::Presence;
 use self::reconcile::{Comparison, DiskState, IdChange, Reregistration, compare, stop_unwanted};
 pub use self::sync_status::{AgentStatus, Divergence, Regression};
-use self::tokens::Token;
+use self::tokens::{RotationStep, Token};
 use super::command::rejection::{RegistrationRefusal, Rejection};
 use super::command::{Change, Code, Effect, Response, SyncStatus};
 use super::frameworks::tasks::{Executor, StoppingTable, TaskName, dedup_capacity_changes};
@@ -73,6 +73,7 @@ pub(crate) struct Agents {
     pub(crate) forgotten: PersistentMap<CheckpointId, ForgottenAgent>,
     pub(crate) forgotten_ids: PersistentMap<AgentId, CheckpointId>,
     pub(crate) tokens: PersistentMap<String, Token>,
+    pub(crate) rotation: RotationStep,
 }
 
 /// A registered agent. Invariant: `total = fold(confirmed, pending)`.

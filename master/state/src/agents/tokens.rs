@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
-use resources::types::id::Principal;
+use resources::types::id::{MasterId, Principal};
 use resources::types::time::Timestamp;
 
 use super::Agent;
 use crate::State;
-pub use crate::values::{Token, TokenCommand, TokenRefusal, TokenUse};
+pub use crate::values::{
+    RotationPhase, RotationStep, Token, TokenCommand, TokenKind, TokenRefusal, TokenUse,
+};
 
 /// The start of the principals that `init` and `join` give to agents.
 pub const AGENT_PREFIX: &str = "agent@";
@@ -21,6 +23,19 @@ impl Token {
     #[must_use]
     pub const fn is_joined(&self) -> bool {
         self.key.is_some() && !self.is_revoked
+    }
+
+    /// Returns the id of the master that has used the token.
+    #[must_use]
+    pub fn master_id(&self) -> Option<MasterId> {
+        let TokenKind::Master { id, .. } = self.kind else { return None };
+        self.key.is_some().then_some(id)
+    }
+
+    /// Returns whether an agent has joined with the token, and may still use its certificates.
+    #[must_use]
+    pub const fn is_joined_agent(&self) -> bool {
+        self.is_joined() && matches!(self.kind, TokenKind::Agent | TokenKind::AgentBesideMaster)
     }
 
     pub const fn is_unused(&self) -> bool {
@@ -55,6 +70,18 @@ impl State {
         self.is_restored || token.incarnation != self.incarnation
     }
 
+    /// Returns the tokens of the masters that are members, or may still become members.
+    pub fn joined_masters(&self) -> impl Iterator<Item = (MasterId, &Token)> {
+        let current = self.tokens().filter(|it| it.is_joined() && !self.predates_restore(it));
+        current.filter_map(|it| Some((it.master_id()?, it)))
+    }
+
+    /// Returns the last recorded step of a rotation. After a restore, the masters' files are ahead.
+    #[must_use]
+    pub fn rotation_step(&self) -> RotationStep {
+        self.agents.rotation
+    }
+
     /// Applies a command at the wall time `now`.
     ///
     /// # Errors
@@ -69,6 +96,18 @@ impl State {
             TokenCommand::Use(request) => {
                 let token = self.used_token(now, request)?;
                 self.record_join(token);
+            }
+            TokenCommand::UseBesideMaster(request) => {
+                let token = self.used_token(now, request)?;
+                self.record_join(Token { kind: TokenKind::AgentBesideMaster, ..token });
+            }
+            TokenCommand::UseForMaster(request) => self.join_master(now, request)?,
+            TokenCommand::Rotate(step) => {
+                // Each generation starts once, so that two leaders cannot give it different keys.
+                if step.phase == RotationPhase::Trusting && *step <= self.agents.rotation {
+                    return Err(TokenRefusal::OtherRotation);
+                }
+                self.agents.rotation = self.agents.rotation.max(*step);
             }
             TokenCommand::Adopt(token) => {
                 if self.token(&token.id).is_none_or(Token::is_unused) {
@@ -100,8 +139,7 @@ impl State {
         Ok(())
     }
 
-    /// Checks a request, and returns the token as it is afterwards.
-    fn used_token(&self, now: Timestamp, request: &TokenUse) -> Result<Token, TokenRefusal> {
+    fn usable_token(&self, now: Timestamp, request: &TokenUse) -> Result<&Token, TokenRefusal> {
         let token = self.token(&request.id).filter(|it| it.digest == request.digest);
         let token = token.ok_or(TokenRefusal::Unknown)?;
         let (key, host) = (Some(request.key.clone()), Some(request.host.clone()));
@@ -115,6 +153,44 @@ impl State {
         if let Some((_, refusal)) = refusals.into_iter().find(|(applies, _)| *applies) {
             return Err(refusal);
         }
+        Ok(token)
+    }
+
+    fn join_master(&mut self, now: Timestamp, request: &TokenUse) -> Result<(), TokenRefusal> {
+        let token = self.usable_token(now, request)?.clone();
+        let TokenKind::Master { id: lowest, replaces } = token.kind else {
+            return Err(TokenRefusal::ForAgent);
+        };
+        // An agent on another machine must not keep getting certificates for a master's host.
+        let agent = self.token_of_host(&request.host).filter(|it| it.kind == TokenKind::Agent);
+        if let Some(agent) = agent.cloned() {
+            if agent.principal != request.previous {
+                return Err(TokenRefusal::JoinedHost(request.host.clone(), agent.id));
+            }
+            let agent = Token { kind: TokenKind::AgentBesideMaster, ..agent };
+            self.agents.tokens.insert_mut(agent.id.clone(), agent);
+        }
+        // Used tokens are never deleted, so no id is given twice.
+        let later = self.tokens().filter_map(|it| Some(MasterId(it.master_id()?.0 + 1)));
+        let id = token.master_id().unwrap_or_else(|| later.fold(lowest, MasterId::max));
+        let (key, host) = (Some(request.key.clone()), Some(request.host.clone()));
+        let token = Token { host, key, kind: TokenKind::Master { id, replaces }, ..token };
+        self.agents.tokens.insert_mut(token.id.clone(), token);
+        Ok(())
+    }
+
+    /// Keeps a removed master from adding itself again.
+    pub(crate) fn revoke_token_of_master(&mut self, id: MasterId) {
+        self.revoke_tokens(|it| it.master_id() == Some(id));
+    }
+
+    /// Checks an agent's request, and returns the token as it is afterwards.
+    fn used_token(&self, now: Timestamp, request: &TokenUse) -> Result<Token, TokenRefusal> {
+        let token = self.usable_token(now, request)?;
+        if matches!(token.kind, TokenKind::Master { .. }) {
+            return Err(TokenRefusal::ForMaster);
+        }
+        let (key, host) = (Some(request.key.clone()), Some(request.host.clone()));
         let of_key = || self.tokens().find(|it| it.is_joined() && it.key == key)?.principal.clone();
         let known = token.principal.clone().or_else(of_key).or_else(|| request.previous.clone());
         let principal =
@@ -138,15 +214,18 @@ impl State {
         }
     }
 
-    /// Returns the token under which a host gets certificates.
+    /// Returns the token under which a joined agent on this host gets certificates.
     #[must_use]
     pub fn token_of_host(&self, host: &str) -> Option<&Token> {
         let is_host = |it: &String| it.eq_ignore_ascii_case(host);
-        self.tokens().find(|it| it.is_joined() && it.host.as_ref().is_some_and(is_host))
+        self.tokens().find(|it| it.is_joined_agent() && it.host.as_ref().is_some_and(is_host))
     }
 
     fn record_join(&mut self, token: Token) {
-        self.revoke_tokens(|it| it.is_joined() && it.principal == token.principal);
+        // Agents from `init` may share a principal, and their old files must not revoke a join.
+        if token.kind != TokenKind::Init {
+            self.revoke_tokens(|it| it.is_joined() && it.principal == token.principal);
+        }
         self.agents.tokens.insert_mut(token.id.clone(), token);
     }
 

@@ -112,7 +112,13 @@ impl State {
     /// Records the result of a change. The first result wins.
     pub(crate) fn end_member_change(&mut self, now: Moment, id: ChangeId, outcome: &Outcome) {
         if let Some(operation) = self.cluster.member_operations.get_mut(&id) {
-            operation.end.get_or_insert_with(|| (now.wall, outcome.clone()));
+            let (_, outcome) = operation.end.get_or_insert_with(|| (now.wall, outcome.clone()));
+            let is_move =
+                matches!(operation.change, MemberChange::Replace { old, new, .. } if old == new);
+            let removed = operation.change.removed_member();
+            if let Some(removed) = removed.filter(|_| outcome.is_ok() && !is_move) {
+                self.revoke_token_of_master(removed);
+            }
         }
     }
 }

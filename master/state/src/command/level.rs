@@ -117,3 +117,6 @@ pub const DESIRED_STATE: u32 = FAILED_DISKS;
 pub const DRILL_RESULTS: u32 = FAILED_DISKS;
 /// Principals that may only run live drills.
 pub const DRILL_PRINCIPALS: u32 = FAILED_DISKS;
+/// Tokens for masters, records of the agents from `init`, rotations of the certificate authorities,
+/// shared settings, and the principals of frameworks.
+pub const SELF_MANAGEMENT: u32 = 17;

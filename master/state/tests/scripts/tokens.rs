@@ -1,8 +1,10 @@
 //! The use, adoption and revocation of join tokens.
 
-use master_state::agents::tokens::{Token, TokenCommand, TokenRefusal, TokenUse};
+use master_state::agents::tokens::{
+    RotationPhase, RotationStep, Token, TokenCommand, TokenKind, TokenRefusal, TokenUse,
+};
 use master_state::{CommandKind, codec};
-use resources::types::id::{Incarnation, Principal};
+use resources::types::id::{Incarnation, MasterId, Principal};
 use resources::types::time::Timestamp;
 
 use crate::rig::{Log, agent_id};
@@ -24,6 +26,7 @@ fn cluster() -> Log {
             principal: None,
             key: None,
             is_revoked: false,
+            kind: TokenKind::Agent,
         }))));
     }
     log
@@ -75,4 +78,37 @@ fn restored_masters_adopt_a_host_until_its_agent_is_gone() {
     log.state.change_token(NOW, &adopt).unwrap();
     assert!(log.state.token("a").unwrap().is_revoked);
     assert!(log.state.token("b").unwrap().is_unused());
+}
+
+#[test]
+fn a_master_needs_its_own_kind_of_token_and_gets_a_new_id() {
+    let mut state = cluster().state;
+    let kind = TokenKind::Master { id: MasterId(101), replaces: None };
+    for id in ["m", "n"] {
+        let token = Token { id: id.to_owned(), kind, ..state.token("a").unwrap().clone() };
+        state.change_token(NOW, &TokenCommand::Create(token)).unwrap();
+    }
+    let master = |line, agent: Option<&str>| {
+        let TokenCommand::Use(claim) = request(line) else { unreachable!() };
+        TokenCommand::UseForMaster(TokenUse { previous: agent.map(Principal::new), ..claim })
+    };
+    let start =
+        TokenCommand::Rotate(RotationStep { generation: 1, phase: RotationPhase::Trusting });
+    for (command, expected) in [
+        (master("a right h2 k1", None), Err(TokenRefusal::ForAgent)),
+        (request("m right h2 k1"), Err(TokenRefusal::ForMaster)),
+        (request("a right h2 k1"), Ok(())),
+        (master("m right h2 k2", None), Err(TokenRefusal::JoinedHost("h2".into(), "a".into()))),
+        (master("n right h3 k3", None), Ok(())),
+        (master("m right h2 k2", Some("agent@a")), Ok(())),
+        (master("n right h3 k3", None), Ok(())),
+        (master("n right h3 k4", None), Err(TokenRefusal::Used)),
+        (start.clone(), Ok(())),
+        (start, Err(TokenRefusal::OtherRotation)),
+    ] {
+        assert_eq!(state.change_token(NOW, &command), expected, "{command}");
+    }
+    assert_eq!(state.joined_masters().map(|it| it.0.0).collect::<Vec<_>>(), [102, 101]);
+    assert_eq!(state.token("a").unwrap().kind, TokenKind::AgentBesideMaster);
+    assert_eq!(codec::from_chunks(codec::chunks(&state.snapshot())).unwrap(), state);
 }

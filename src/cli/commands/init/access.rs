@@ -70,6 +70,8 @@ pub(super) fn acls(kind: Kind) -> Value {
             (Kind::Master, Action::RegisterAgent) => {
                 vec![rule(only(clients(kind)), json!({"type": "NONE"})), rule(any(), any())]
             }
+            // Agents of earlier releases refuse these keys, and none uses them.
+            (Kind::Agent, _) if Action::SELF_MANAGEMENT.contains(&action) => continue,
             (Kind::Master, Action::ManageServers) => vec![operator, rule(only(&[JOIN]), any())],
             // For the metrics of instances, and for service discovery.
             (Kind::Master, Action::ViewRole) => vec![operator, rule(only(&[MONITOR]), any())],

@@ -14,7 +14,7 @@ use crate::flags::ConfigFile;
 /// A master's key file for secrets.
 pub(super) const SECRETS_KEY: &str = "secrets.key";
 /// The distance of `zk-listen` from the public port. A framework's own ZooKeeper may have 2181.
-const ZK_PORT_OFFSET: u16 = 2000;
+pub(super) const ZK_PORT_OFFSET: u16 = 2000;
 
 /// The directories of a process on its host.
 pub(super) struct Paths {
@@ -53,7 +53,8 @@ pub(super) fn generated(
     }
 }
 
-fn master(
+/// Returns a master's configuration.
+pub(super) fn master(
     inventory: &Inventory,
     host: &Host,
     paths: &Paths,
@@ -132,7 +133,9 @@ pub(super) fn with_masters(text: &str, inventory: &Inventory) -> Result<String, 
 
 /// Returns the `zk-listen` that a master gets for drivers, unless its port would be too high.
 pub(super) fn zk_listen(inventory: &Inventory, host: &Host) -> Option<String> {
-    Some(listen_address(inventory, host, inventory.port.checked_add(ZK_PORT_OFFSET)?))
+    let address = listen_address(inventory, host, inventory.port.checked_add(ZK_PORT_OFFSET)?);
+    // The port needs no credentials, and drivers use only IPv4.
+    Some(address.replace("[::]", "0.0.0.0"))
 }
 
 /// Adds `zk-listen` to a master's configuration unless it has its own. Also returns the port.
@@ -198,7 +201,7 @@ fn listen_address(inventory: &Inventory, host: &Host, port: u16) -> String {
         return host.address(port);
     }
     // Many distributions resolve a machine's own name to a loopback address.
-    format!("0.0.0.0:{port}")
+    format!("[::]:{port}")
 }
 
 /// Sets the paths that all processes have, those in `files`, and the `authenticate-` flags.

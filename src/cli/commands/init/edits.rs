@@ -14,7 +14,7 @@ use crate::exit::Failure;
 use crate::flags::ConfigFile;
 
 /// Flags that describe one machine, though a uniform cluster can share them.
-const MACHINE: &str = "resources attributes domain external-log-file";
+pub(super) const MACHINE: &str = "resources attributes domain external-log-file";
 /// The files that all processes of a kind should have alike.
 pub(super) const COMMON_FILES: [&str; 9] = [
     "acls.json",

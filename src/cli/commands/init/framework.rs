@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use serde_json::{Map, Value};
+use tls::join::Subject;
 
 use super::access::{self, Credential, Credentials, pretty};
 use super::authority::{Authority, Certificates};
@@ -133,7 +134,8 @@ pub(super) fn write_all(
             dir.write_once(&format!("{folder}/ca.pem"), |_| Ok(authority.pem.clone()))?;
             let certificate = format!("{folder}/host");
             if certificates.is_due(dir, &certificate) {
-                authority.issue(dir, &certificate, &Host::from(host), &[], inventory.days)?;
+                let names = [host.to_string()];
+                authority.issue(dir, &certificate, Subject::Other(&names, inventory.validity()))?;
             }
             // Marathon would take a line feed as part of the secret.
             dir.write(&format!("{folder}/secret"), &credential.secret)?;

@@ -1,7 +1,11 @@
 //! Brings the output directory in line with the inventory. Keys and secrets are written once, and
 //! edits to configurations, ACLs and lists of credentials are kept.
 
-use tls::join::Authorities;
+use std::time::Duration;
+
+use edge::auth::Action;
+use serde_json::{Map, Value};
+use tls::join::{Authorities, Grant, Subject};
 
 use super::access::{self, Credential, Credentials, client_file, pretty, read_credential};
 use super::authority::{self, Authority, Certificates};
@@ -20,6 +24,7 @@ const CLIENT_CA: &str = "authorities/ca";
 const CLIENT_CA_TITLE: &str = "Holdfast client CA";
 const ISSUER: &str = "authorities/issuer";
 const PEER_CA: &str = "authorities/peer-ca";
+const PEER_ISSUER: &str = "authorities/peer-issuer";
 
 /// A master whose place a new one takes.
 pub(super) struct Replaced {
@@ -59,6 +64,9 @@ impl Generator {
         inventory: &Inventory,
         certificates: Certificates,
     ) -> Result<(), Failure> {
+        if !dir.has(CONTEXT) && !dir.has("hosts") {
+            self.convert(dir, inventory)?;
+        }
         let mut agents = Vec::new();
         for host in &inventory.agents {
             let file = format!("{}/credential.json", Kind::Agent.folder(host));
@@ -67,19 +75,7 @@ impl Generator {
         }
         write_secrets_key(dir, inventory)?;
         for (kind, host) in inventory.processes() {
-            let folder = kind.folder(host);
-            let is_master = kind == Kind::Master;
-            let shared: Vec<_> =
-                inventory.api_names.iter().filter(|it| is_master && *it != host).collect();
-            let peer = is_master.then_some((&self.peers, "peer-ca", "peer", Vec::new()));
-            let public = (&self.clients, "ca", "host", shared);
-            for (authority, ca, name, aliases) in [public].into_iter().chain(peer) {
-                dir.write_once(&format!("{folder}/{ca}.pem"), |_| Ok(authority.pem.clone()))?;
-                let name = format!("{folder}/{name}");
-                if certificates.is_due(dir, &name) {
-                    authority.issue(dir, &name, host, &aliases, inventory.days)?;
-                }
-            }
+            self.write_certificates(dir, inventory, (kind, host), certificates)?;
             write_access(dir, inventory, kind, host, &agents)?;
             self.write_config(dir, inventory, kind, host, None)?;
         }
@@ -104,6 +100,66 @@ impl Generator {
         prometheus::write(dir, inventory)?;
         let context = configs::context(dir.name(), inventory);
         dir.write(CONTEXT, &context)
+    }
+
+    /// Makes the cluster self-managed: it gets an issuer for the Raft port, and the operator gets
+    /// the rights that go with it.
+    pub(super) fn convert(
+        &self,
+        dir: &mut Directory,
+        inventory: &Inventory,
+    ) -> Result<(), Failure> {
+        let generated = access::acls(Kind::Master);
+        for host in inventory.masters.keys() {
+            let file = format!("{}/acls.json", Kind::Master.folder(host));
+            if dir.has(&file) {
+                let mut acls: Map<String, Value> =
+                    dir.parse(&file, |it| serde_json::from_str(it))?;
+                for key in Action::SELF_MANAGEMENT.map(Action::key) {
+                    acls.entry(key).or_insert_with(|| generated[key].clone());
+                }
+                dir.write(&file, &pretty(&acls))?;
+            }
+        }
+        self.peers.delegate(dir, PEER_ISSUER, "Holdfast peer CA issuer")
+    }
+
+    fn write_certificates(
+        &self,
+        dir: &mut Directory,
+        inventory: &Inventory,
+        (kind, host): (Kind, &Host),
+        certificates: Certificates,
+    ) -> Result<(), Failure> {
+        let (folder, is_master) = (kind.folder(host), kind == Kind::Master);
+        let shared = inventory.api_names.iter().filter(|it| is_master && *it != host);
+        let names: Vec<_> = [host].into_iter().chain(shared).map(ToString::to_string).collect();
+        let seconds = inventory.certificate_seconds.map(|it| Duration::from_secs(it.into()));
+        let lifetime = seconds.unwrap_or_else(|| inventory.validity());
+        let peer = is_master.then_some((&self.peers, "peer-ca", "peer", &names[..1]));
+        let public = (&self.clients, "ca", "host", &names[..]);
+        for (authority, ca, name, names) in [public].into_iter().chain(peer) {
+            dir.write_once(&format!("{folder}/{ca}.pem"), |_| Ok(authority.pem.clone()))?;
+            let name = format!("{folder}/{name}");
+            if !certificates.is_due(dir, &name) {
+                continue;
+            }
+            let subject = match kind {
+                _ if !is_self_managed(dir) => Subject::Other(names, lifetime),
+                Kind::Master => Subject::Master(names, lifetime),
+                // The masters revoke by this id, so all certificates for one key share it.
+                Kind::Agent => Subject::Agent(&Grant {
+                    token_id: authority::public_key(dir, &name)?.key()[..16].to_owned(),
+                    principal: read_credential(dir, &format!("{folder}/credential.json"))?
+                        .principal,
+                    host: host.to_string(),
+                    lifetime,
+                    is_from_init: true,
+                }),
+            };
+            authority.issue(dir, &name, subject)?;
+        }
+        Ok(())
     }
 
     /// Gives a new master the edits and files of the one that it replaces, which is archived.
@@ -160,6 +216,10 @@ impl Generator {
     }
 }
 
+pub(super) fn is_self_managed(dir: &Directory) -> bool {
+    dir.has(&format!("{PEER_ISSUER}.pem"))
+}
+
 /// Signs a root of release 0.2.0 again, because OpenSSL and Go enforce its ban on intermediates.
 /// The key and the name stay, so both versions verify the same certificates.
 fn allow_issuer(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failure> {
@@ -179,7 +239,7 @@ fn allow_issuer(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failur
     Ok(())
 }
 
-/// Gives each master the issuer, and the credentials and ACLs that it passes on to joining agents.
+/// Gives each master the issuers, and the credentials and ACLs that it passes on to joining agents.
 fn write_issuer(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failure> {
     let folders = inventory.masters.keys().map(|it| format!("{}/issuer", Kind::Master.folder(it)));
     let mut sources: Vec<String> = folders.clone().collect();
@@ -188,6 +248,10 @@ fn write_issuer(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failur
         for suffix in ["-key.pem", ".pem"] {
             let text = dir.read(&format!("{ISSUER}{suffix}"))?;
             dir.write(&format!("{folder}/issuer{suffix}"), &text)?;
+            if is_self_managed(dir) {
+                let text = dir.read(&format!("{PEER_ISSUER}{suffix}"))?;
+                dir.write(&format!("{folder}/peer-issuer{suffix}"), &text)?;
+            }
         }
         copy_access(dir, Kind::Agent, &folder, &sources)?;
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,8 @@ use crate::flags::Process;
 pub(super) const PEER_PORT_OFFSET: u16 = 1000;
 pub(super) const PORT_MAX: u16 = u16::MAX - PEER_PORT_OFFSET;
 pub(super) const DAYS_MAX: u16 = 3650;
+/// The range of `--certificate-ttl`.
+pub(super) const SECONDS: std::ops::RangeInclusive<u32> = 5..=365 * 24 * 3600;
 
 /// A DNS name or an IP address in canonical form. It is safe as a file name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -186,6 +189,9 @@ pub(super) struct Framework {
 pub(super) struct Inventory {
     pub(super) port: u16,
     pub(super) days: u16,
+    /// Takes the place of `days` for the certificates that hosts renew themselves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) certificate_seconds: Option<u32>,
     pub(super) in_place: bool,
     /// Whether new masters get `--forward-to-leader`. Absent in clusters of earlier releases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -214,6 +220,9 @@ impl Inventory {
                 return Err(format!("{key} is {value}; expected 1 to {max}"));
             }
         }
+        if let Some(seconds) = inventory.certificate_seconds.filter(|it| !SECONDS.contains(it)) {
+            return Err(format!("certificate-seconds is {seconds}; expected {SECONDS:?}"));
+        }
         let issued = 1..=inventory.last_master_id;
         let ids: BTreeSet<_> =
             inventory.masters.values().filter(|id| issued.contains(*id)).collect();
@@ -221,6 +230,11 @@ impl Inventory {
             return Err("expected masters with distinct ids from 1 to last-master-id".to_owned());
         }
         Ok(inventory)
+    }
+
+    /// The lifetime of a certificate that `init renew` has to renew.
+    pub(super) fn validity(&self) -> Duration {
+        Duration::from_secs(u64::from(self.days) * 24 * 3600)
     }
 
     /// Adds the hosts that are not present yet.

@@ -3,8 +3,11 @@
 //! Every form of the command updates the list of hosts and writes the files that are missing or
 //! outdated, so repeating an interrupted command completes it.
 //!
+//! - `flags.rs`: the subcommands and their flags
 //! - `inventory.rs`: the list of hosts, `cluster.toml`
 //! - `settings.rs`: the flags that hosts share, `settings.toml`
+//! - `overlay.rs`: the masters' check of changes to them by `holdfast settings`
+//! - `shared_lines.rs`: their way into the configuration of a process that starts
 //! - `edits.rs`: the operator's changes to single hosts
 //! - `prometheus.rs`: the files for Prometheus
 //! - `configs.rs`: the configurations of masters, agents, drivers and the operator
@@ -13,36 +16,38 @@
 //! - `authority.rs`: the certificate authorities
 //! - `generate.rs`: the layout of the output directory
 //! - `directory.rs`: atomic writes of private files
-//! - `join.rs`: `holdfast join`, which gets one agent's files from the masters
+//! - `join/`: `holdfast join`, which gets one host's files from the masters
 
 mod access;
 mod authority;
 mod configs;
 mod directory;
 mod edits;
+mod flags;
 mod framework;
 mod generate;
 mod inventory;
 pub(crate) mod join;
-mod prometheus;
+pub(crate) mod overlay;
+pub(super) mod prometheus;
 mod settings;
+pub(crate) mod shared_lines;
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
+use clap::ArgMatches;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Subcommand, value_parser};
-use edge::auth::user::UserSpec;
-use resources::types::role::Role;
 use serde_json::json;
 
 use self::authority::Certificates;
 use self::directory::Directory;
 use self::edits::Edits;
+pub(crate) use self::flags::Init;
+use self::flags::{Command, Create, FrameworkFlags, Hosts};
 use self::generate::{CONTEXT, Generator, Replaced};
-use self::inventory::{DAYS_MAX, Framework, FrameworkName, Host, Inventory, Kind, PORT_MAX};
+use self::inventory::{Framework, Host, Inventory, Kind};
 use self::settings::{Changes, SETTINGS, Settings};
 use crate::cli::output::{Output, print, print_data, table};
 use crate::exit::Failure;
@@ -50,159 +55,6 @@ use crate::flags::ConfigFile;
 
 const INVENTORY: &str = "cluster.toml";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Flags of `init`.
-#[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub(crate) struct Init {
-    #[command(flatten)]
-    create: Option<Create>,
-    #[command(subcommand)]
-    command: Option<Command>,
-}
-
-#[derive(Debug, Args)]
-struct Create {
-    /// Host names or IP addresses of the masters, usually three or five
-    #[arg(long, value_name = "HOST,…", value_delimiter = ',', required = true)]
-    masters: Vec<Host>,
-    /// Host names or IP addresses of the agents; a host can run both a master and an agent
-    #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
-    agents: Vec<Host>,
-    /// Host name or IP address that clients use for all masters, such as that of a load balancer
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
-    api_name: Vec<Host>,
-    /// New or empty output directory; the operator's context is named after it
-    #[arg(long, value_name = "DIR")]
-    out: PathBuf,
-    /// Public port of the masters; agents use this port + 1, and Raft this port + 1000
-    #[arg(long, default_value = "5050")]
-    #[arg(value_parser = value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
-    port: u16,
-    /// Days for which the hosts' certificates are valid
-    #[arg(long, value_name = "N", default_value = "365")]
-    #[arg(value_parser = value_parser!(u16).range(1..=i64::from(DAYS_MAX)))]
-    days: u16,
-    /// Use the output directory instead of /etc/holdfast and /var/lib/holdfast, to try a cluster on
-    /// this machine's loopback addresses
-    #[arg(long)]
-    in_place: bool,
-    /// Flag for all masters, also later ones; may be repeated
-    #[arg(long, value_name = "NAME[=VALUE]")]
-    master_flag: Vec<String>,
-    /// Flag for all agents, also those that join; may be repeated
-    #[arg(long, value_name = "NAME[=VALUE]")]
-    agent_flag: Vec<String>,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
-    /// Change the flags that all masters or agents share, or apply an edit of settings.toml
-    #[command(after_help = "Example: holdfast init set --agent-flag backup-dirs=/mnt/backups \
-                            --out production")]
-    Set {
-        #[command(flatten)]
-        changes: Changes,
-        /// Output directory of the first `holdfast init`
-        #[arg(long, value_name = "DIR")]
-        out: PathBuf,
-    },
-    /// Write the files of more masters or agents
-    #[command(after_help = "Example: holdfast init add --agents 10.0.0.6 --out production")]
-    Add(Hosts),
-    /// Archive the files of masters or agents, and withdraw those agents' credentials
-    #[command(after_help = "Example: holdfast init remove --masters 10.0.0.2 --out production")]
-    Remove(Hosts),
-    /// Write the files of a master that takes the place of another when it starts
-    #[command(after_help = "Example: holdfast init replace 10.0.0.2 10.0.0.7 --out production")]
-    Replace {
-        /// Host of the master to remove
-        old: Host,
-        /// Host of the new master; the same host needs an empty work directory
-        new: Host,
-        /// Id of the master to remove; with it, a repeat on the same host changes nothing
-        #[arg(long, value_name = "ID")]
-        old_id: Option<u32>,
-        /// Output directory of the first `holdfast init`
-        #[arg(long, value_name = "DIR")]
-        out: PathBuf,
-    },
-    /// Write a framework's secret and ACLs, and the certificate and settings that libmesos needs
-    #[command(after_help = "Example: holdfast init framework web --roles web --users nobody \
-                            --out production")]
-    Framework(FrameworkFlags),
-    /// Issue new certificates for the existing keys of all hosts
-    #[command(after_help = "Example: holdfast init renew --out production")]
-    Renew {
-        /// Output directory of the first `holdfast init`
-        #[arg(long, value_name = "DIR")]
-        out: PathBuf,
-        /// Days for which the certificates are valid [default: as before]
-        #[arg(long, value_name = "N")]
-        #[arg(value_parser = value_parser!(u16).range(1..=i64::from(DAYS_MAX)))]
-        days: Option<u16>,
-        /// Host name or IP address that clients use for all masters [default: as before]
-        #[arg(long, value_name = "NAME", value_delimiter = ',')]
-        api_name: Vec<Host>,
-    },
-}
-
-#[derive(Debug, Args)]
-struct Hosts {
-    /// Host names or IP addresses of masters
-    #[arg(long, value_name = "HOST,…", value_delimiter = ',', required_unless_present = "agents")]
-    masters: Vec<Host>,
-    /// Host names or IP addresses of agents
-    #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
-    agents: Vec<Host>,
-    /// Output directory of the first `holdfast init`
-    #[arg(long, value_name = "DIR")]
-    out: PathBuf,
-}
-
-#[derive(Debug, Args)]
-struct FrameworkFlags {
-    /// The framework's principal; a later command replaces its roles, users and hosts
-    #[arg(value_parser = parse_name)]
-    name: FrameworkName,
-    /// Roles in which it may subscribe, reserve and create volumes
-    #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = parse_role)]
-    #[arg(required_unless_present = "remove")]
-    roles: Vec<String>,
-    /// Unix users as which it may run tasks
-    #[arg(long, value_name = "USER,…", value_delimiter = ',', value_parser = parse_user)]
-    #[arg(required_unless_present = "remove")]
-    users: Vec<String>,
-    /// IPv4 addresses of its schedulers, if they use libmesos as Marathon does
-    #[arg(long, value_name = "IP,…", value_delimiter = ',', value_parser = parse_driver_host)]
-    hosts: Vec<Ipv4Addr>,
-    /// Withdraw its secret and ACLs, and archive its files
-    #[arg(long, conflicts_with_all = ["roles", "users", "hosts"])]
-    remove: bool,
-    /// Output directory of the first `holdfast init`
-    #[arg(long, value_name = "DIR")]
-    out: PathBuf,
-}
-
-fn parse_name(text: &str) -> Result<FrameworkName, &'static str> {
-    if access::clients(Kind::Master).contains(&text) {
-        return Err("the cluster uses this principal; choose another name");
-    }
-    text.to_owned().try_into()
-}
-
-fn parse_role(text: &str) -> Result<String, String> {
-    Role::parse(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
-}
-
-fn parse_user(text: &str) -> Result<String, String> {
-    UserSpec::parse(text).map(|_| text.to_owned()).map_err(|error| format!("it {error}"))
-}
-
-fn parse_driver_host(text: &str) -> Result<Ipv4Addr, &'static str> {
-    let host = text.parse::<Host>()?.to_string();
-    host.parse().map_err(|_| "expected an IPv4 address, by which the masters verify a driver")
-}
 
 /// The directory that a command has written to, and the operator's next steps.
 type Outcome = (Directory, Vec<String>);
@@ -213,6 +65,7 @@ pub(crate) async fn run(output: Output, init: Init, matches: &ArgMatches) -> Res
         return Err(usage("--master does not apply; name the masters' hosts with --masters"));
     }
     let (dir, mut steps) = match (init.command, init.create) {
+        (Some(Command::Convert { out }), _) => convert(&out),
         (Some(Command::Add(hosts)), _) => add(&hosts),
         (Some(Command::Remove(hosts)), _) => remove(&hosts),
         (Some(Command::Replace { old, new, old_id, out }), _) => {
@@ -249,6 +102,7 @@ fn create(flags: &Create) -> Result<Outcome, Failure> {
     let mut inventory = Inventory {
         port: flags.port,
         days: flags.days,
+        certificate_seconds: flags.certificate_ttl,
         in_place: flags.in_place,
         forward_to_leader: true,
         api_names: flags.api_name.iter().cloned().collect(),
@@ -460,7 +314,9 @@ fn set_framework(flags: FrameworkFlags) -> Result<Outcome, Failure> {
 
 fn renew(out: &Path, days: Option<u16>, api_names: Vec<Host>) -> Result<Outcome, Failure> {
     let (mut dir, mut inventory, generator) = open(out)?;
-    inventory.days = days.unwrap_or(inventory.days);
+    if let Some(days) = days {
+        (inventory.days, inventory.certificate_seconds) = (days, None);
+    }
     if !api_names.is_empty() {
         inventory.api_names = api_names.into_iter().collect();
     }
@@ -468,7 +324,34 @@ fn renew(out: &Path, days: Option<u16>, api_names: Vec<Host>) -> Result<Outcome,
     generator.write(&mut dir, &inventory, Certificates::Renew)?;
     let mut steps = copy_steps(&dir, &inventory);
     let days = inventory.days;
-    steps.push(format!("Renew again within {days} days. Masters and agents need no restart."));
+    steps.push(if generate::is_self_managed(&dir) {
+        "Masters and agents need no restart, and go on renewing their own certificates.".to_owned()
+    } else {
+        format!("Renew again within {days} days. Masters and agents need no restart.")
+    });
+    Ok((dir, steps))
+}
+
+fn convert(out: &Path) -> Result<Outcome, Failure> {
+    let (mut dir, inventory, generator) = open(out)?;
+    generator.convert(&mut dir, &inventory)?;
+    generator.write(&mut dir, &inventory, Certificates::Renew)?;
+    let mut steps =
+        vec!["Upgrade all hosts first, because earlier masters refuse these ACLs.".into()];
+    if !inventory.in_place {
+        // The masters may have rotated their key since this directory was written.
+        let copy = format!("rsync -a --exclude=secrets.key {}/HOST/*", dir.path("hosts"));
+        steps.push(format!("For each host that has not joined: {copy} root@HOST:/etc/holdfast/"));
+        steps.push("On each master: chown -R holdfast: /etc/holdfast/master*".to_owned());
+    }
+    steps.push("Restart the masters one at a time.".into());
+    let actions = edge::auth::Action::SELF_MANAGEMENT.map(|it| it.key()).join(", ");
+    steps.push(format!("If you have set ACLs at run time, add rules for {actions}."));
+    steps.extend([
+        import_step(&dir),
+        "holdfast ca status".to_owned(),
+        prometheus::step(&dir, &inventory),
+    ]);
     Ok((dir, steps))
 }
 
@@ -556,15 +439,18 @@ fn start_steps(
         if inventory.in_place {
             format!("holdfast {kind} --config {}.toml &", dir.path(&kind.folder(host)))
         } else {
-            // The unit does not let a master create the directory of its backups.
-            let config = dir.parse(&kind.config(host), crate::document::toml).unwrap_or_default();
-            let backups = config.get("snapshot-dir").and_then(toml::Value::as_str);
-            let prepare = backups.map(|it| format!("install -d -o holdfast '{it}' && "));
-            let prepare = prepare.unwrap_or_default();
-            format!("On {host}: {prepare}systemctl enable --now holdfast-{kind}")
+            format!("On {host}: {}", start_command(dir, kind, &kind.config(host)))
         }
     });
     steps.collect()
+}
+
+fn start_command(dir: &Directory, kind: Kind, config: &str) -> String {
+    // The unit does not let a master create the directory of its backups.
+    let config = dir.parse(config, crate::document::toml).unwrap_or_default();
+    let backups = config.get("snapshot-dir").and_then(toml::Value::as_str);
+    let prepare = backups.map(|it| format!("install -d -o holdfast '{it}' && "));
+    format!("{}systemctl enable --now holdfast-{kind}", prepare.unwrap_or_default())
 }
 
 fn usage(text: impl std::fmt::Display) -> Failure {

@@ -1,4 +1,4 @@
-//! Replays the sections of `docs/operate/deploy.md` and `docs/operate/hosts.md` that change a
+//! Replays the sections of `docs/reference/init.md` and `docs/operate/hosts.md` that change a
 //! running cluster. Their hosts become loopback addresses, and child processes replace systemd.
 
 use std::fs;
@@ -11,7 +11,7 @@ use crate::support::harness::DEADLINE;
 use crate::support::wait;
 
 const GUIDE: &str = concat!(
-    include_str!("../../../../docs/operate/deploy.md"),
+    include_str!("../../../../docs/reference/init.md"),
     include_str!("../../../../docs/operate/hosts.md")
 );
 
@@ -41,7 +41,6 @@ impl Secured {
                 }
                 ["systemctl", .., "holdfast-agent"] => self.start_joined(),
                 ["systemctl", .., "holdfast-master"] => self.start("master", host),
-                ["install", "-d", ..] => {}
                 ["rsync", .., files, _] => assert_eq!(files, format!("out/hosts/{host}/master*")),
                 ["holdfast", ref words @ ..] => drop(self.work.run(&words.join(" "))),
                 _ => panic!("{heading}: cannot replay '{line}'"),
@@ -50,12 +49,12 @@ impl Secured {
         token
     }
 
-    fn join_line(&self, master: &str, token: &str, out: &str) -> String {
+    pub(super) fn join_line(&self, master: &str, token: &str, out: &str) -> String {
         format!("join {master}:{} --token {} --out out/{out}", self.port, token.trim())
     }
 
     /// Stops a master and waits for a leader, for which a command would wait only ten seconds.
-    async fn lose_master(&mut self, host: &'static str) {
+    pub(super) async fn lose_master(&mut self, host: &'static str) {
         self.stop("master", host);
         wait::until("a leader", DEADLINE, async || self.work.try_run("token list")).await.unwrap();
     }
@@ -172,9 +171,9 @@ async fn hosts_and_teams_change_without_a_restart() {
     // The agent stays off until its certificate has expired.
     cluster.stop("agent", "joined");
     cluster.work.run("principal create alice --role ads --user ads --file alice.toml");
-    cluster.replay("Shared settings", "", "");
+    cluster.replay("Change settings", "", "");
     cluster.lose_master("127.0.0.2").await;
-    cluster.replay("Replace a master", "127.0.0.7", "");
+    cluster.replay("Replace a master with files", "127.0.0.7", "");
     cluster.wait_for("server list", "127.0.0.2", 0).await;
     cluster.wait_for("server list", " voter ", 3).await;
     cluster.check_repeated_replacement().await;

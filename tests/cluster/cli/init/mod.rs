@@ -3,11 +3,15 @@
 //! - `files.rs`: the files that it writes, keeps and refuses to write
 //! - `settings.rs`: shared settings, inherited edits and repeated commands
 //! - `running.rs`: a cluster that runs on those files
+//! - `addresses.rs`: all masters of that cluster change their addresses
+//! - `self_managed.rs`: masters' tokens and `ca rotate` in that cluster
 //! - `guide.rs`: the operations guide's changes to that cluster
 
+mod addresses;
 mod files;
 mod guide;
 mod running;
+mod self_managed;
 mod settings;
 
 use std::fs;

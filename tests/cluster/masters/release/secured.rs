@@ -106,6 +106,13 @@ impl Pinned {
             self.cluster.start(Member::Master(index)).unwrap();
         }
         self.until("agent list", Value::is_array).await;
+        // As in the manual, agents come after the masters. At the old level, the masters would not
+        // store the stamps in their registrations.
+        let is_raised = |it: &Value| it["server"]["level"] == master::state::LEVEL;
+        self.until("server status", |all| {
+            all.as_array().is_some_and(|it| it.iter().all(is_raised))
+        })
+        .await;
     }
 
     pub(super) fn start_agents(&mut self, restic: &str) {

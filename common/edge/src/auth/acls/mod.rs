@@ -153,6 +153,12 @@ impl Acls {
             || FALLBACKS.iter().any(|(action, _)| self.rules.contains_key(action))
     }
 
+    /// Returns whether these ACLs have a key that masters of 0.5.0 cannot parse.
+    #[must_use]
+    pub fn has_key_unknown_to_0_5(&self) -> bool {
+        Action::SELF_MANAGEMENT.iter().any(|action| self.rules.contains_key(action))
+    }
+
     /// Returns whether `subject` may perform `action` on `object`. The first rule that matches both
     /// decides. `None` means an anonymous subject or any object, and matches only ANY and NONE.
     /// Without a matching rule, `permissive` and the action's prerequisites decide.
@@ -167,6 +173,7 @@ impl Acls {
         // ACLs that were written before drills existed must not let everyone cause failovers.
         self.permissive
             && action != Action::RunDrill
+            && !Action::SELF_MANAGEMENT.contains(&action)
             && prerequisites.flat_map(|(_, others)| others.iter()).all(|other| {
                 if object.is_some() && other.object_key() == action.object_key() {
                     self.may(*other, subject, object)

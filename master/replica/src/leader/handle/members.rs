@@ -89,8 +89,12 @@ impl Handle {
         voters.retain(|member| member.role == raft::Role::Voter);
         match voters.as_slice() {
             [only] if only.id == *old && (old != new || only.address != *peer) => {
-                let reason =
-                    format!("master {old} is the only voter; add and promote another first");
+                let remedy = if old == new {
+                    "run `holdfast server readdress` on its host, and restart it"
+                } else {
+                    "add and promote another first"
+                };
+                let reason = format!("master {old} is the only voter; {remedy}");
                 Err(MembershipError::Impossible { reason })
             }
             _ => Ok(()),
@@ -113,9 +117,10 @@ impl Handle {
         self.node().read(|replica| replica.state().token(id).cloned())
     }
 
-    /// Returns whether a joined agent gets certificates for this host.
+    /// Returns whether a joined agent gets certificates for this host, and no master runs there.
     pub fn has_joined(&self, host: &str) -> bool {
-        self.node().read(|replica| replica.state().token_of_host(host).is_some())
+        let kind = self.node().read(|replica| Some(replica.state().token_of_host(host)?.kind));
+        kind == Some(crate::state::agents::tokens::TokenKind::Agent)
     }
 
     /// Returns whether a work directory is that of an agent that was marked gone.

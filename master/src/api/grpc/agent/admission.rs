@@ -55,7 +55,7 @@ impl Admission {
         source: &SourceAddr,
         certified: Option<&ClientCertified>,
     ) -> Result<(), Status> {
-        let token = certified.and_then(|it| self.handle.token(&it.issued.as_ref()?.grant.token_id));
+        let token = certified.and_then(|it| self.handle.token(it.token_id.as_ref()?));
         match token.filter(|it| it.is_revoked) {
             Some(it) => {
                 Err(self.deny(source, it.principal.as_ref(), &TokenRefusal::Revoked.to_string()))
@@ -71,7 +71,8 @@ impl Admission {
         certified: Option<&ClientCertified>,
         header: Option<&str>,
     ) -> Result<Option<Principal>, Status> {
-        if let Some(issued) = certified.and_then(|it| it.issued.as_ref()) {
+        let issued = certified.and_then(|it| it.issued.as_ref());
+        if let Some(issued) = issued.filter(|it| !it.grant.is_from_init) {
             return match Box::pin(issuer::identify(&self.handle, &self.identities, issued)).await {
                 Ok(Some(token)) => Ok(token.principal),
                 Ok(None) => Err(Status::unavailable("this master does not lead")),

@@ -65,7 +65,11 @@ type WasTransferred = Arc<dyn Fn(Term) -> bool + Send + Sync>;
 /// its address by connecting to the leader.
 fn is_forwardable(entry: &Entry) -> bool {
     !matches!(entry.served_by, ServedBy::AnyMaster)
-        && !matches!(entry.target, Target::Mesos(Mesos::Scheduler) | Target::Own(Route::JoinAgent))
+        && !matches!(
+            entry.target,
+            Target::Mesos(Mesos::Scheduler)
+                | Target::Own(Route::JoinAgent | Route::JoinMaster | Route::AdvanceJoin)
+        )
 }
 
 /// Returns whether a request claims to come from a follower.
@@ -85,6 +89,7 @@ fn is_repeatable(target: Target, request: &ApiRequest) -> bool {
         target,
         Target::Own(
             Route::CreateToken
+                | Route::CreateMasterToken
                 | Route::RevokeToken
                 | Route::IssueVolumeTicket
                 | Route::RedeemVolumeTicket

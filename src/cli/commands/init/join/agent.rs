@@ -1,0 +1,177 @@
+//! Writes the files of a joining agent. One that has files from `init` or an earlier join keeps
+//! its identity and its configuration.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use edge::address::Address;
+use schema::routes;
+use tls::join::{Authorities, Issued, JoinToken, Purpose, SigningRequest};
+use toml_edit::{DocumentMut, Item, value};
+
+use super::{Identity, Joined, Session, allow_for_nat, pending_key, read, refused};
+use crate::AGENT;
+use crate::cli::commands::init::configs::{self, Paths};
+use crate::cli::commands::init::directory::Directory;
+use crate::cli::commands::init::inventory::{Host, Inventory, Kind};
+use crate::exit::Failure;
+
+const CONFIG: &str = "agent.toml";
+const KEY: &str = "agent/host-key.pem";
+const CERTIFICATE: &str = "agent/host.pem";
+const AUTHORITIES: &str = "agent/ca.pem";
+const CREDENTIAL: &str = "agent/credential.json";
+
+fn read_identity(session: &Session<'_>) -> Result<Identity, Failure> {
+    let out = &session.flags.out;
+    if read(out, AUTHORITIES, Authorities::parse)?
+        .is_some_and(|it| !it.overlaps(&session.authorities))
+    {
+        return Err(refused(format!(
+            "{} has the files of another cluster's agent; remove them, or set --out. If the agent \
+             has only missed `holdfast ca rotate`, remove only {AUTHORITIES}",
+            out.display()
+        )));
+    }
+    Ok(Identity {
+        key: read(out, KEY, |it| SigningRequest::of_key(it).map(|_| it.to_owned()))?,
+        certificate: read(out, CERTIFICATE, |text| Ok(text.to_owned()))?,
+        credential: read(out, CREDENTIAL, |it| {
+            serde_json::from_str(it).map_err(|it| it.to_string())
+        })?,
+    })
+}
+
+pub(super) async fn join(session: &Session<'_>, token: JoinToken) -> Result<Joined, Failure> {
+    let (flags, mut identity) = (session.flags, read_identity(session)?);
+    let old = read(&flags.out, CONFIG, |text| configs::editable(Kind::Agent, text))?;
+    let (token, port) = if token.purpose == Purpose::Both {
+        // The master's half of this command can be repeated, so this half must not be refused.
+        let token = token.for_agent();
+        let is_own = |it: Issued| it.grant.token_id == token.id();
+        identity.certificate.take_if(|it| Issued::from_pem(it).is_some_and(is_own));
+        (token, flags.port.map(|it| it.saturating_add(1)))
+    } else {
+        (token, flags.port)
+    };
+    let has_run = identity.certificate.is_some();
+    let (joined, key) =
+        session.exchange((Kind::Agent, &token), identity, routes::join_agent).await?;
+    let issued = Issued::from_pem(&joined.certificate);
+    let grant = issued.ok_or_else(|| refused("the master has sent no certificate"))?.grant;
+    let host: Host = grant.host.parse().map_err(refused)?;
+
+    let mut dir = Directory::create(&flags.out)?;
+    dir.write_once(KEY, |_| Ok(key))?;
+    dir.remove(&pending_key(Kind::Agent))?;
+    dir.write(AUTHORITIES, &joined.authorities)?;
+    dir.write_once("agent/credentials.json", |_| Ok(joined.credentials.clone()))?;
+    dir.write_once("agent/acls.json", |_| Ok(joined.acls.clone()))?;
+    let config = config(session, &dir, old, (&host, port), &joined.masters);
+    dir.write(CONFIG, &configs::with_host_in_header(&config.to_string(), &host))?;
+    // Last, because an interrupted command can repeat its token until the certificate is there.
+    dir.write(CERTIFICATE, &joined.certificate)?;
+    let path = dir.path(CONFIG);
+    let update = async {
+        let (flags, _) = AGENT.parse_alone(&[format!("--config={path}")])?;
+        crate::cli::update_shared_settings(&path, &flags).await
+    };
+    if let Err(reason) = Box::pin(update).await {
+        tracing::warn!("cannot get the shared settings; the agent tries at its start: {reason}");
+    }
+
+    let next = if has_run && session.is_system() {
+        "systemctl restart holdfast-agent".to_owned()
+    } else {
+        session.start_step(Kind::Agent, &dir)
+    };
+    let summary = format!("joined as {host}; wrote {path}");
+    Ok(Joined { host, summary, written: dir.written().to_vec(), next: vec![next] })
+}
+
+/// Returns the agent's configuration. An existing one keeps all but its addresses and security.
+fn config(
+    session: &Session<'_>,
+    dir: &Directory,
+    old: Option<DocumentMut>,
+    (host, port): (&Host, Option<u16>),
+    masters: &[String],
+) -> DocumentMut {
+    let is_system = session.is_system();
+    let work_dir = if is_system { "/var/lib/holdfast/agent".to_owned() } else { dir.path("data") };
+    let ip = host.to_string().parse::<IpAddr>().ok();
+    let listen = || old.as_ref()?.get("listen")?.as_str()?.parse::<Address>().ok();
+    let port = port.or(listen().map(|it| it.port));
+    let port = port.unwrap_or(session.flags.address.port.saturating_add(1));
+    let in_place = ip.is_some_and(|it| it.is_loopback());
+    let inventory = Inventory { port: port - 1, in_place, ..Inventory::default() };
+    let text = configs::agent(&inventory, host, &Paths { files: dir.path("agent"), work_dir });
+    let mut new: DocumentMut = text.parse().expect("the text was rendered from a document");
+    new["master"] = value(masters.join(","));
+    new.remove("credential");
+    allow_for_nat(&mut new, host, port);
+    match old {
+        Some(old) => {
+            // The packages install an example, on which no agent has run.
+            let work_dir = old.get("work-dir").and_then(Item::as_str);
+            let has_run = work_dir.is_none_or(|it| Path::new(it).join("meta").exists());
+            merge(old, &new, has_run)
+        }
+        None => new,
+    }
+}
+
+fn merge(mut old: DocumentMut, new: &DocumentMut, has_run: bool) -> DocumentMut {
+    let text = |key: &str| old.get(key).and_then(Item::as_str);
+    let address = text("advertise").or(text("listen"));
+    // An agent accepts a new hostname only if that has followed its address.
+    let follows = address.is_some() && text("hostname") == address.map(tls::host);
+    old.remove("advertise");
+    old.remove("credential");
+    for (key, item) in new.iter() {
+        // A flag can also be written with underscores.
+        let other_spelling = key.replace('-', "_");
+        let is_replaced = match key {
+            "master" | "listen" | "advertise" | "tls-cert" | "tls-key" | "tls-ca" => true,
+            "hostname" if follows => true,
+            // These would change the identity or tasks of an agent that has run without them.
+            "hostname"
+            | "isolation"
+            | "default-ports"
+            | "allowed-host-paths"
+            | "authenticate-http-executors"
+                if has_run =>
+            {
+                false
+            }
+            _ => !old.contains_key(key) && !old.contains_key(&other_spelling),
+        };
+        if is_replaced {
+            old.retain(|name, _| name == key || name != other_spelling);
+            old[key] = item.clone();
+        }
+    }
+    old
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_existing_configuration_keeps_its_edits() {
+        let new = "hostname = 'b'\nlisten = 'b:1'\nwork-dir = 'new'\ntls-ca = 'new'\n";
+        for (old, expected) in [
+            ("hostname = 'a'\nlisten = '0.0.0.0:1'\nadvertise = 'a:1'\ncredential = 'c'\n", new),
+            (
+                "hostname = 'db'\nlisten = 'a:1'\nwork_dir = 'old'\ntls_ca = 'old'\n",
+                "hostname = 'db'\nlisten = 'b:1'\nwork_dir = 'old'\ntls-ca = 'new'\n",
+            ),
+        ] {
+            assert_eq!(
+                merge(old.parse().unwrap(), &new.parse().unwrap(), true).to_string(),
+                expected
+            );
+        }
+    }
+}

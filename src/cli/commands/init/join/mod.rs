@@ -1,0 +1,264 @@
+//! `holdfast join`: exchanges a token for a host's files, in the layout of `init`. A refused join
+//! leaves nothing behind, and an interrupted one can be repeated with the same token.
+//!
+//! - `agent.rs`: an agent's files
+//! - `master.rs`: a master's files
+
+mod agent;
+mod master;
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, value_parser};
+use edge::address::Address;
+use rustix::fs::Access;
+use schema::routes::Endpoint;
+use schema::{CertificateChain, JoinRequest, routes};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tls::join::{Authorities, JoinToken, Leaf, Purpose, SigningRequest, generate_key};
+use tls::{ClientAuth, Files, Tls};
+use toml_edit::{DocumentMut, value};
+
+use super::access::Credential;
+use super::directory::Directory;
+use super::inventory::{Host, Kind};
+use crate::cli::client::{Client, decode};
+use crate::cli::output::{Output, print, print_data};
+use crate::exit::Failure;
+
+const SYSTEM_DIR: &str = "/etc/holdfast";
+const MASTER_PORT: u16 = 5050;
+const TIMEOUT: Duration = Duration::from_secs(20);
+const AUTHORITIES_BYTES_MAX: u64 = 1 << 20;
+
+/// Flags of `join`.
+#[derive(Debug, Args)]
+pub(crate) struct Join {
+    /// Any master, as HOST or HOST:PORT
+    #[arg(value_name = "MASTER", value_parser = master_address)]
+    address: Address,
+    /// Output of `holdfast token create`
+    #[arg(long, env = "HOLDFAST_TOKEN", hide_env_values = true)]
+    token: String,
+    /// Directory for the host's files; any other than the default also gets the work directory
+    #[arg(long, value_name = "DIR", default_value = SYSTEM_DIR)]
+    out: PathBuf,
+    /// Port of the new master, or else of the agent [default: that of MASTER; for an agent, as
+    /// before or that port + 1]
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
+    port: Option<u16>,
+}
+
+fn master_address(text: &str) -> Result<Address, String> {
+    let text = text.trim().trim_start_matches("https://").trim_end_matches('/');
+    let host = text.parse::<Host>().map(|it| Address { host: it.into(), port: MASTER_PORT });
+    host.or_else(|_| text.parse()).map_err(|_| "expected HOST or HOST:PORT".to_owned())
+}
+
+/// The result for one process.
+struct Joined {
+    host: Host,
+    summary: String,
+    written: Vec<String>,
+    next: Vec<String>,
+}
+
+/// A master of the token's cluster, and the host's side of the exchange.
+struct Session<'a> {
+    flags: &'a Join,
+    authorities: Authorities,
+    remote: SocketAddr,
+}
+
+/// Runs the command.
+pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
+    let token: JoinToken =
+        flags.token.parse().map_err(|reason| Failure::Usage(format!("join: {reason}")))?;
+    let master = &flags.address;
+    let (authorities, remote) = fetch_authorities(master).await.map_err(|reason| {
+        refused(format!("cannot read the certificate authority of {master}: {reason}"))
+    })?;
+    if authorities.pin() != token.pin {
+        return Err(refused(format!(
+            "{master} has another certificate authority than the token's cluster; check the \
+             address, or create a new token if `holdfast ca rotate` has run since"
+        )));
+    }
+    let (session, mut all) = (Session { flags: &flags, authorities, remote }, Vec::new());
+    if token.purpose != Purpose::Agent {
+        all.push(Box::pin(master::join(&session, &token)).await?);
+    }
+    if token.purpose != Purpose::Master {
+        all.push(Box::pin(agent::join(&session, token)).await?);
+    }
+    let next: Vec<_> = all.iter().flat_map(|it| it.next.clone()).collect();
+    if output.is_data() {
+        let written: Vec<_> = all.iter().flat_map(|it| &it.written).collect();
+        return print_data(output, &json!({"host": all[0].host, "written": written, "next": next}));
+    }
+    let summary: Vec<_> = all.into_iter().map(|it| it.summary).collect();
+    print(&format!("{}\n\nNext:\n  {}\n", summary.join("\n"), next.join("\n  ")))
+}
+
+/// The files with which an agent keeps its identity.
+#[derive(Default)]
+struct Identity {
+    key: Option<String>,
+    certificate: Option<String>,
+    credential: Option<Credential>,
+}
+
+impl Session<'_> {
+    fn is_system(&self) -> bool {
+        self.flags.out == Path::new(SYSTEM_DIR)
+    }
+
+    fn start_step(&self, kind: Kind, dir: &Directory) -> String {
+        let config = format!("{kind}.toml");
+        if self.is_system() {
+            return super::start_command(dir, kind, &config);
+        }
+        format!("holdfast {kind} --config {}", dir.path(&config))
+    }
+
+    /// Uses the token, and returns the response with the host's key.
+    async fn exchange<T: DeserializeOwned + Clone>(
+        &self,
+        (kind, token): (Kind, &JoinToken),
+        identity: Identity,
+        route: impl FnOnce(&JoinRequest) -> Endpoint<T>,
+    ) -> Result<(T, String), Failure> {
+        let out = &self.flags.out;
+        // A failure to write would otherwise show only after the token is used up.
+        for folder in [out.clone(), out.join(kind.to_string())] {
+            let nearest = folder.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
+            rustix::fs::access(nearest, Access::WRITE_OK).map_err(|error| {
+                refused(format!("cannot write to {}: {error}", nearest.display()))
+            })?;
+        }
+        let address = self.own_address(kind, token).map_err(refused)?.to_string();
+        let masters = vec![self.flags.address.to_string()];
+        let mut client = Client::new(masters, identity.credential, Some(&self.tls(kind)?))?;
+        client.set_quiet();
+        // Only the same key can use a token again, so a new one is stored before the request.
+        let pending = pending_key(kind);
+        let known = identity.key.or(read(out, &pending, |it| Ok(it.to_owned()))?);
+        let (is_new_key, is_new_dir) = (known.is_none(), !out.exists());
+        let key = known.map_or_else(generate_key, Ok).map_err(refused)?;
+        if is_new_key {
+            durable::create_dir_all(out, 0o777)
+                .and_then(|()| durable::write(out.join(&pending), &key, 0o600))
+                .map_err(|error| refused(format!("cannot write to {}: {error}", out.display())))?;
+        }
+        let signing_request = SigningRequest::create(&key, &token.id()).map_err(refused)?;
+        let (token, certificate) = (token.to_string(), identity.certificate);
+        let request = route(&JoinRequest { token, signing_request, address, certificate });
+        // A repeat is safe, so the client may send it again to the next leader.
+        let response = client.execute(::client::Request::from(request).read_only()).await;
+        if is_new_key && matches!(response, Err(Failure::Conflict(_) | Failure::Usage(_))) {
+            let _ = std::fs::remove_file(out.join(&pending));
+            let _ = is_new_dir.then(|| std::fs::remove_dir(out));
+        }
+        Ok((T::clone(&*decode::<T>(response?)?), key))
+    }
+
+    /// Presents the certificate of the host's other process, which proves that both run here.
+    fn tls(&self, kind: Kind) -> Result<Tls, Failure> {
+        let folder = self.flags.out.join(other(kind).to_string());
+        let own = edge::input::read_file(folder.join("host.pem")).unwrap_or_default();
+        let [cert, key, ca] =
+            ["host.pem", "host-key.pem", "ca.pem"].map(|it| Some(folder.join(it)));
+        let tls = Tls::load(Files { cert, key, ca }, ClientAuth::Optional).ok().filter(|it| {
+            it.trust().authorities == self.authorities.pin()
+                && self.authorities.verify(&own, SystemTime::now()).is_ok()
+        });
+        tls.map_or_else(|| self.authorities.client().map_err(refused), Ok)
+    }
+
+    /// Returns the address from which this host reaches a master. On loopback that is the master's
+    /// own, so the host takes its earlier one, or one that the token determines.
+    fn own_address(&self, kind: Kind, token: &JoinToken) -> std::io::Result<IpAddr> {
+        if self.remote.ip().is_loopback() {
+            let earlier = [kind, other(kind)].into_iter().find_map(|kind| {
+                let pem = edge::input::read_file(self.flags.out.join(format!("{kind}/host.pem")));
+                Leaf::from_pem(&pem.ok()?)?
+                    .names
+                    .first()?
+                    .parse()
+                    .ok()
+                    .filter(Ipv4Addr::is_loopback)
+            });
+            let [a, b] = u16::from_str_radix(&token.id()[..4], 16).unwrap_or(1).to_be_bytes();
+            return Ok(earlier.unwrap_or(Ipv4Addr::new(127, 1, a, b)).into());
+        }
+        // Connecting a UDP socket looks up the route, and sends nothing.
+        let socket = UdpSocket::bind(if self.remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+        socket.connect(self.remote)?;
+        Ok(socket.local_addr()?.ip())
+    }
+}
+
+const fn other(kind: Kind) -> Kind {
+    match kind {
+        Kind::Master => Kind::Agent,
+        Kind::Agent => Kind::Master,
+    }
+}
+
+/// The key of a join that has not finished.
+fn pending_key(kind: Kind) -> String {
+    format!("joining-{kind}-key.pem")
+}
+
+/// Listens on all interfaces if the certified address is not one of the host's own, as behind NAT.
+fn allow_for_nat(config: &mut DocumentMut, host: &Host, port: u16) {
+    let ip = host.to_string().parse::<IpAddr>().ok();
+    if let Some(ip) = ip.filter(|ip| UdpSocket::bind((*ip, 0)).is_err()) {
+        let any = if ip.is_ipv4() { "0.0.0.0" } else { "[::]" };
+        config["listen"] = value(format!("{any}:{port}"));
+        config["advertise"] = value(host.address(port));
+    }
+}
+
+fn read<T>(
+    out: &Path,
+    file: &str,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, Failure> {
+    let path = out.join(file);
+    let parsed = match edge::input::read_file(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => Err(error.to_string()),
+        Ok(text) => parse(&text),
+    };
+    parsed.map(Some).map_err(|reason| refused(format!("{}: {reason}", path.display())))
+}
+
+/// Reads the authorities without verifying the master. The request has no secret, and the caller
+/// compares the result with the token before it trusts it.
+async fn fetch_authorities(master: &Address) -> Result<(Authorities, SocketAddr), String> {
+    let cause = |error: reqwest::Error| client::root_cause(&error);
+    let found = tls::connect::resolve(&master.to_string()).await.map_err(|it| it.to_string())?;
+    let http = reqwest::Client::builder().danger_accept_invalid_certs(true).no_proxy();
+    let http = http.resolve_to_addrs(master.host(), &found);
+    let http = http.redirect(reqwest::redirect::Policy::none()).timeout(TIMEOUT).build();
+    let url = format!("https://{master}{}", routes::get_authorities().path);
+    let response = http.map_err(cause)?.get(url).send().await.map_err(cause)?;
+    let (status, remote) = (response.status(), response.remote_addr());
+    let is_small = response.content_length().is_some_and(|it| it <= AUTHORITIES_BYTES_MAX);
+    let Some(remote) = remote.filter(|_| status.is_success() && is_small) else {
+        return Err(format!(
+            "it answers {status}; expected a master of this release with --tls-ca"
+        ));
+    };
+    let chain: CertificateChain = response.json().await.map_err(cause)?;
+    Ok((Authorities::parse(&chain.pem)?, remote))
+}
+
+fn refused(reason: impl std::fmt::Display) -> Failure {
+    Failure::Refused(format!("join: {reason}"))
+}

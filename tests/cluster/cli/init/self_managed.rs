@@ -1,0 +1,99 @@
+//! Replaces a master by token, rotates the authorities and revokes an agent from `init`.
+
+use std::fs;
+
+use tls::join::{JoinToken, Purpose};
+
+use super::running::Secured;
+
+const AGENT: &str = "127.0.0.4";
+const NEW: &str = "127.0.0.7";
+
+impl Secured {
+    fn check_master_token_refusals(&self) {
+        for file in ["clients/join", "clients/monitor", "hosts/127.0.0.4/agent/credential"] {
+            for line in ["token create --for master", "ca rotate --yes", "ca issue a --out a"] {
+                self.work.assert_fails(&format!("{line} --credential out/{file}.json"), "403");
+            }
+        }
+        self.work.assert_fails("token create --for master --ttl 2h", "expected 1 to 3600");
+        self.work.assert_fails("token create --for master --replaces 9", "not a member");
+        for (flags, purpose, cause) in [
+            ("--for agent", Purpose::Master, "is for an agent"),
+            ("--for master", Purpose::Agent, "is for a master"),
+            ("--for master --host 127.0.0.3", Purpose::Master, "3 has the host"),
+        ] {
+            let token = self.work.run(&format!("token create {flags}")).parse().unwrap();
+            let token = JoinToken { purpose, ..token }.to_string();
+            self.work.assert_fails(&self.join_line("127.0.0.1", &token, "refused"), cause);
+            assert!(!self.work.path("refused").exists(), "{cause}");
+        }
+    }
+
+    async fn replace_by_token(&mut self) {
+        self.lose_master("127.0.0.2").await;
+        let token =
+            self.work.run(&format!("token create --for master,agent --replaces 2 --host {NEW}"));
+        let line = self.join_line("127.0.0.1", &token, &format!("hosts/{NEW}"));
+        // The join fails after it has used the token.
+        let obstacle = self.work.path(&format!("hosts/{NEW}/master/peer.pem"));
+        fs::create_dir_all(&obstacle).unwrap();
+        self.work.assert_fails(&line, "peer.pem");
+        fs::remove_dir(obstacle).unwrap();
+        for _ in 0..2 {
+            assert!(self.work.run(&line).contains("joined as master 101"));
+        }
+        self.work.assert_fails(&self.join_line("127.0.0.1", &token, "thief"), "already been used");
+        self.start("master", NEW);
+        self.start("agent", NEW);
+        self.wait_for("server list", "127.0.0.2", 0).await;
+        self.wait_for("server list", " voter ", 3).await;
+        self.wait_for("agent list", NEW, 1).await;
+        let key = |host| self.work.read(&format!("hosts/{host}/master/secrets.key"));
+        assert_eq!(key(NEW), key("127.0.0.1"));
+    }
+
+    async fn rotate_with_an_agent_off(&mut self) {
+        fs::copy(self.work.path("clients/ca.pem"), self.work.path("old-ca.pem")).unwrap();
+        self.stop("agent", AGENT);
+        self.work.assert_fails("ca rotate --yes --timeout 2s", "unfinished");
+        self.wait_for("ca status", &format!("on {AGENT}: it is not connected"), 1).await;
+        self.work.run("server list --tls-ca out/old-ca.pem");
+        self.start("agent", AGENT);
+        self.work.run("ca rotate --prepare");
+        self.wait_for("ca export", "BEGIN", 2).await;
+        self.work.run("server transfer-leader 101");
+        self.work.run("ca rotate --yes");
+        self.wait_for("ca status", "generation 1: no rotation", 1).await;
+        self.wait_for("ca export", "BEGIN", 1).await;
+        self.work.assert_fails("server list --tls-ca out/old-ca.pem", "certificate");
+    }
+
+    fn check_no_key_is_replicated(&self) {
+        self.work.run("snapshot save out/backup");
+        let audit = self.work.run("audit list -o json");
+        assert!(audit.contains("use-master-token") && audit.contains("rotate-ca 1 issuing"));
+        let log = fs::read_dir(self.work.path("data/127.0.0.1/master")).unwrap();
+        for path in log.map(|it| it.unwrap().path()).chain([self.work.path("backup")]) {
+            let bytes = if path.is_file() { fs::read(&path).unwrap() } else { Vec::new() };
+            assert!(!String::from_utf8_lossy(&bytes).contains("PRIVATE KEY"), "{path:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn masters_and_authorities_change_without_the_keys_of_init() {
+    let mut cluster = Secured::deploy(&[AGENT]).await;
+    fs::remove_dir_all(cluster.work.path("authorities")).unwrap();
+    cluster.check_master_token_refusals();
+    cluster.replace_by_token().await;
+    cluster.rotate_with_an_agent_off().await;
+    cluster.check_no_key_is_replicated();
+    cluster.wait_for("task exec counter-0 -- cat data/history", "started at", 1).await;
+
+    cluster.work.run("service delete counter --wait");
+    cluster.work.run(&format!("agent gone {AGENT} --yes"));
+    let flags = format!("--config out/hosts/{AGENT}/agent.toml --work-dir out/reinstalled");
+    cluster.start_with("agent", AGENT, &flags);
+    cluster.wait_for_log("agent", AGENT, "was revoked").await;
+}
