@@ -121,7 +121,8 @@ impl<F: Feed> Watch<F> {
     ///
     /// # Errors
     /// Fails if no leader answers within the client's deadline; another call keeps trying. A cursor
-    /// that the leader no longer keeps is refused with [`schema::ErrorReason::CursorExpired`].
+    /// that the leader no longer keeps, or that is from before a restore of the masters, is refused
+    /// with [`schema::ErrorReason::CursorExpired`].
     pub async fn next(&mut self) -> Result<F::Event, Error> {
         loop {
             if let Some(event) = self.advance().await? {

@@ -23,7 +23,7 @@ use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Owner, Part, owner};
 use crate::state::services::{Lifecycle, Service};
-use crate::state::{Agent, State};
+use crate::state::{Agent, Alarm, State};
 
 /// Maximum number of entries of one kind.
 const ENTRIES_MAX: usize = 100;
@@ -38,6 +38,8 @@ pub(crate) struct SnapshotReport {
 }
 /// The age up to which exits and failed resizes count.
 const RECENT: Duration = Duration::from_secs(3600);
+/// The age up to which alarms are listed.
+const ALARM_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The number of recent exits that make a crash loop.
 const CRASHES_MIN: usize = 3;
 /// The longest backoff of the scheduler, plus some time for a launch.
@@ -79,7 +81,13 @@ pub(crate) fn hidden_dependencies<'a>(
 /// Examines the agents' hosts, and the services that `viewer` may see, or else all.
 pub(crate) fn collect(view: &View, acls: &Authorizer, viewer: Option<&Viewer<'_>>) -> Diagnostics {
     let mut found = hosts(view);
-    found.restore_open = view.state.is_restore_open();
+    found.restore_open = view.state.is_restore_unfinished();
+    found.rollback_claimed = found.restore_open && !view.state.is_restore_open();
+    found.deletions_paused = view.are_deletions_paused;
+    // An alarm may name the resources of any role.
+    if viewer.is_some_and(|it| !it.is_confined() && it.may(Action::ManageServers, None)) {
+        found.alarms = recent_alarms(view);
+    }
     for service in view.state.services().filter(|it| it.lifecycle == Lifecycle::Active) {
         if viewer.is_some_and(|viewer| !is_visible(viewer, service)) {
             found.services_hidden += 1;
@@ -91,6 +99,16 @@ pub(crate) fn collect(view: &View, acls: &Authorizer, viewer: Option<&Viewer<'_>
     found.unauthorized_services.truncate(ENTRIES_MAX);
     found.crashing_instances.truncate(ENTRIES_MAX);
     found
+}
+
+/// Returns the recent alarms, newest first. Those without a time count until the upgrade ends.
+fn recent_alarms(view: &View) -> Vec<String> {
+    let is_recent = |alarm: &&Alarm| match alarm.at {
+        Some(at) => view.now.since(at) < ALARM_AGE_MAX,
+        None => view.state.level() < level::ROLLBACKS,
+    };
+    let recent = Vec::from_iter(view.state.alarms().filter(is_recent));
+    recent.iter().rev().take(ENTRIES_MAX).map(|it| it.text.to_string()).collect()
 }
 
 /// Returns the unavailable volumes of an agent, except those that were given up.

@@ -38,6 +38,7 @@ use futures::future::BoxFuture;
 pub use master_core::{allocator, jobs, state};
 pub use master_replica::{history, leader, machine};
 pub use master_services as services;
+use parking_lot::Mutex;
 use raft::adapter::env::TlsNetwork;
 use raft::{Leadership, Node, StartError};
 use thiserror::Error;
@@ -52,6 +53,7 @@ use self::process::join;
 use crate::api::{Runtimes, Server, dns};
 use crate::config::Address;
 pub use crate::config::{Config, ConfigError, Flags};
+use crate::diagnostics::SnapshotReport;
 use crate::leader::Handle;
 use crate::machine::Replica;
 pub use crate::metrics::process::DROPPED_LOG_LINES;
@@ -122,7 +124,8 @@ pub fn run(config: Config, ui: Option<api::WebUi>) -> BoxFuture<'static, Result<
     Box::pin(serve(config, ui))
 }
 
-async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
+/// Logs the warnings of a configuration, and resolves its address.
+async fn prepare(mut config: Config) -> Arc<Config> {
     for flag in &config.ignored {
         tracing::warn!("{}", crate::config::IgnoredFlags::warning(flag));
     }
@@ -133,13 +136,18 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     if config.ip.is_none() {
         config.ip = dns::ip(&config.advertise).await;
     }
-    let config = Arc::new(config);
+    Arc::new(config)
+}
+
+async fn serve(config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
+    let config = prepare(config).await;
     // Bind first, so that a port conflict leaves the data untouched.
     let listener = listen("listen", &config.listen).await?;
     let zk_listener = match &config.zk_listen {
         Some(address) => Some(listen("zk-listen", address).await?),
         None => None,
     };
+    offline::guards::check_left_behind(&config.work_dir).map_err(RunError::System)?;
     // Before the first connection, because the certificates may have expired while it was off.
     if let Some(manager) = config.certificate_manager() {
         // The background task repeats this, and logs a failure.
@@ -174,8 +182,7 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     background.spawn(service.watch_elections());
     background.spawn(service.watch_drills());
     background.spawn(service.schedule_services());
-    let report = service.snapshot_report();
-    background.spawn(process::snapshots::run(handle.clone(), Arc::clone(&config), report));
+    background.spawn(keep_backups(handle.clone(), Arc::clone(&config), service.snapshot_report()));
     if config.audit_bytes > 0 {
         background.spawn(service.flush_audit_buffer());
     }
@@ -206,6 +213,25 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     server.shutdown().await;
     node.shutdown().await;
     Ok(())
+}
+
+/// Runs the schedule of backups, and records which cluster's backups belong to this host.
+async fn keep_backups(handle: Handle, config: Arc<Config>, report: Arc<Mutex<SnapshotReport>>) {
+    let (node, own) = (handle.node().clone(), config.identities.clone());
+    let record = async {
+        let id = loop {
+            match node.read_at(|index, replica| (index, replica.state().cluster_id().cloned())) {
+                _ if !own.is_self_managed => return,
+                (_, Some(id)) => break id.to_string(),
+                (index, None) => node.applied_after(index).await,
+            }
+        };
+        let write = move || offline::guards::record_cluster(&own.issuer_dir, id);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+            tracing::warn!(%error, "cannot record the cluster's id in --issuer-dir");
+        }
+    };
+    tokio::join!(record, process::snapshots::run(handle, config, report));
 }
 
 /// Binds the address of a flag.

@@ -26,7 +26,8 @@ pub(crate) fn report(state: &State) -> RestoreStatus {
     let settled = state.settled_copies().into_iter();
     let settled = settled.map(|it| VolumeCopies::new(None, evidence(&it), Steps::default()));
     let volumes: Vec<_> = in_doubt.chain(settled).collect();
-    let steps = if state.is_restore_open() { steps(state, &volumes) } else { Steps::default() };
+    let steps =
+        if state.is_restore_unfinished() { steps(state, &volumes) } else { Steps::default() };
     let (mut agents, mut deletions) = (Vec::new(), Vec::new());
     for agent in state.agents() {
         let held = |description| HeldDeletion { agent_id: agent.id.to_string(), description };
@@ -41,7 +42,8 @@ pub(crate) fn report(state: &State) -> RestoreStatus {
     }
     let conflict =
         |it: &Conflict| CopyConflict { copies: it.copies.iter().map(candidate).collect() };
-    let (open, conflicts) = (state.is_restore_open(), conflicts.iter().map(conflict).collect());
+    let (open, conflicts) =
+        (state.is_restore_unfinished(), conflicts.iter().map(conflict).collect());
     build!(RestoreStatus { open, agents, conflicts, deletions, volumes, steps })
 }
 

@@ -275,7 +275,7 @@ fn shared_settings_differ_only_if_their_effect_does() {
 #[test]
 fn every_flag_is_shared_or_known_not_to_be() {
     let own = "id listen advertise peer-listen peers join replaces work-dir hostname weights \
-               external-log-file secrets-key tls-key issuer-dir peer-tls-key peer-tls-ca";
+               external-log-file secrets-key tls-key issuer-dir peer-tls-key peer-tls-ca api-name";
     let shorthands = ["authenticate-http", "authenticate-frameworks"];
     let command = <CommandLine as clap::CommandFactory>::command();
     let mut flags: Vec<_> = command.get_arguments().collect();

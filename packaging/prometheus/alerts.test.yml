@@ -378,6 +378,24 @@ tests:
       - {eval_time: 290m, alertname: HoldfastSnapshotFailing}
   - interval: 1m
     input_series:
+      - series: 'master_failures_tolerated{instance="m1:5050"}'
+        values: 1+0x299
+      - series: 'master_scheduled_snapshot_failing{instance="m1:5050"}'
+        values: 1+0x299
+      - series: 'master_scheduled_snapshot_failing{instance="m2:5050"}'
+        values: 0+0x119 1+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastNoRecentSnapshot}
+      - eval_time: 170m
+        alertname: HoldfastNoRecentSnapshot
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: No master has a recent backup that verifies.
+              runbook: docs/operate/alerts.md#holdfastnorecentsnapshot
+      - {eval_time: 290m, alertname: HoldfastNoRecentSnapshot}
+  - interval: 1m
+    input_series:
       - series: 'master_services_unauthorized{instance="m1:5050"}'
         values: 0+0x119 2+0x59 0+0x119
     alert_rule_test:

@@ -250,6 +250,15 @@ groups:
           summary: Master {{ $labels.instance }} cannot save its scheduled backup.
           runbook: docs/operate/alerts.md#holdfastsnapshotfailing
 
+      - alert: HoldfastNoRecentSnapshot
+        expr: |
+          count(master_failures_tolerated) unless count(master_scheduled_snapshot_failing == 0)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: No master has a recent backup that verifies.
+          runbook: docs/operate/alerts.md#holdfastnorecentsnapshot
+
       - alert: HoldfastCrashLoop
         expr: |
           max by (role, service) (master_service_faults{fault="crashing"}) > 0

@@ -382,6 +382,9 @@ pub struct Register {
     pub copies: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "42")]
     pub failed_disks: ::prost::alloc::vec::Vec<FailedDisk>,
+    /// The version of the last Position in the incarnation of `fence`.
+    #[prost(uint64, optional, tag = "43")]
+    pub seen_version: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Register {
     const NAME: &'static str = "Register";
@@ -695,7 +698,7 @@ pub struct MasterEnvelope {
     pub fence: ::core::option::Option<Fence>,
     #[prost(
         oneof = "master_envelope::Message",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 55, 16, 17"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 55, 16, 17, 18"
     )]
     pub message: ::core::option::Option<master_envelope::Message>,
 }
@@ -738,6 +741,8 @@ pub mod master_envelope {
         Transfers(super::Transfers),
         #[prost(message, tag = "17")]
         MemberCommand(super::MemberCommand),
+        #[prost(message, tag = "18")]
+        Position(super::Position),
     }
 }
 impl ::prost::Name for MasterEnvelope {
@@ -748,6 +753,27 @@ impl ::prost::Name for MasterEnvelope {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/holdfast.agent.MasterEnvelope".into()
+    }
+}
+/// The masters' progress, by which the agent can later show that they went back in time. Sent only
+/// to an agent that supports it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Position {
+    /// The leader's Raft term. After a rollback of the masters, the fence may have a later one.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The agent's resource version.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+}
+impl ::prost::Name for Position {
+    const NAME: &'static str = "Position";
+    const PACKAGE: &'static str = "holdfast.agent";
+    fn full_name() -> ::prost::alloc::string::String {
+        "holdfast.agent.Position".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/holdfast.agent.Position".into()
     }
 }
 /// The unregistration is replicated, so the agent may exit.

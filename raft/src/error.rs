@@ -37,7 +37,7 @@ pub enum StartError {
         id: MasterId,
     },
     /// The target directory of a restore is not empty.
-    #[error("{} already contains data: restore the backup into an empty directory", dir.display())]
+    #[error("{} already contains data: restore with --config to set it aside", dir.display())]
     AlreadyInitialised {
         /// The data directory.
         dir: PathBuf,
@@ -66,13 +66,13 @@ pub enum StartError {
     },
     /// A restore from a backup was interrupted, or still runs.
     #[error(
-        "a restore has not finished: run holdfast snapshot restore again, or delete {} to start \
-         without data",
-        unfinished.display()
+        "a restore of {} has not finished: run holdfast snapshot restore again or, if the cluster \
+         has a leader, holdfast join",
+        dir.display()
     )]
     RestoreInterrupted {
-        /// The directory that the restore was writing.
-        unfinished: PathBuf,
+        /// The data directory.
+        dir: PathBuf,
     },
     /// A recovery was interrupted.
     #[error("a recovery of {} was interrupted: run holdfast recover again", dir.display())]

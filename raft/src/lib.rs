@@ -65,6 +65,7 @@ pub use machine::{AppliedBatch, Batch, Chunk, Committed, CorruptSnapshot, Machin
 pub use membership::{Member, MemberChange, MembershipError, PeerProbe, Role};
 pub use network::MemberCallHandler;
 pub use node::Node;
+pub use offline::directory::WorkDir;
 pub use offline::recover::truncate_journal;
 pub use offline::restore::{RestoreTarget, restore};
 pub use offline::{

@@ -404,6 +404,13 @@ impl<M: Machine> Node<M> {
         self.inner.state.summary().level
     }
 
+    /// Returns the highest feature level that a member supports, or 0 if it has not been in contact
+    /// since this node started.
+    #[must_use]
+    pub fn level_of(&self, id: MasterId) -> u32 {
+        if id == self.inner.config.id { M::LEVEL } else { self.inner.handshake.level_of(id.0) }
+    }
+
     /// Returns the highest feature level that all members support, or 0 if some member has not been
     /// in contact since this node started.
     #[must_use]

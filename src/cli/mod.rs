@@ -108,13 +108,18 @@ enum Command {
         #[command(subcommand)]
         command: ca::Command,
     },
-    /// Make this host an agent or a master, or give its agent a new address
+    /// Add this host to a cluster, or give its agent a new address
     #[command(after_help = "Example: holdfast join 10.0.0.1 --token TOKEN")]
     Join(init::join::Join),
     /// Set, unset and list the flags that all masters or agents share
     Settings {
         #[command(subcommand)]
         command: commands::settings::Command,
+    },
+    /// Show and finish an upgrade of the cluster
+    Upgrade {
+        #[command(subcommand)]
+        command: commands::upgrade::Command,
     },
     /// Show the masters' roles and digests, and a summary of the agents
     #[command(after_help = "Example: holdfast status --watch")]
@@ -229,7 +234,7 @@ enum Command {
     /// Rebuild the masters from one survivor of a lost majority
     #[command(
         after_help = "To recover a service's instance, see: holdfast help service recover\n\n\
-                            Example: holdfast recover --work-dir m3 --dry-run"
+                            Example: holdfast recover --config master.toml --dry-run"
     )]
     Recover(recover::Recover),
     /// Dump a stopped master's log or state, or collect a support bundle
@@ -320,7 +325,9 @@ struct Invocation {
 }
 
 fn uses_context(matches: &ArgMatches) -> bool {
-    !matches.subcommand_name().is_some_and(|name| WITHOUT_CLUSTER.contains(&name))
+    matches.subcommand().is_none_or(|(name, rest)| {
+        !WITHOUT_CLUSTER.contains(&name) || rest.subcommand_name() == Some("prometheus")
+    })
 }
 
 /// Parses a command line and merges in the flags of its context.
@@ -408,6 +415,7 @@ async fn dispatch(
         Command::Token { command } => token::run(client, output, command).await,
         Command::Join(flags) => Box::pin(init::join::run(output, flags)).await,
         Command::Settings { command } => commands::settings::run(client, output, command).await,
+        Command::Upgrade { command } => commands::upgrade::run(client, output, command).await,
         Command::Status(watch) => status::run(client, output, &watch).await,
         Command::Top(top) => top::run(client, &top).await,
         Command::Drill { command } => {
@@ -444,7 +452,7 @@ async fn dispatch(
         Command::Events(events) => events::run(client, output, events).await,
         Command::Audit { command } => audit::run(client, output, command).await,
         Command::Auth { command } => auth::run(client, output, command).await,
-        Command::Context { command } => context::run(output, command, matches),
+        Command::Context { command } => context::run(client, output, command, matches).await,
         Command::Help(help) => help.run(),
         Command::Man { dir } => manual::man(&dir),
         Command::Completion { shell } => completion::script(shell),

@@ -160,6 +160,7 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
         for member in &dead {
             key::provide(&mut cluster, *member)
                 .map_err(|error| refused(&format!("cannot write secrets.key: {error}")))?;
+            use_newest_level(&mut cluster, *member);
             cluster.start(*member).map_err(|error| refused(&error))?;
         }
         ready::wait(&cluster, &dead).await
@@ -174,6 +175,14 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
             cluster.stop_members(&dead).await.map_err(|error| refused(&error))?;
             Err(failure)
         }
+    }
+}
+
+/// Gives a cluster of an earlier release the new features, unless `--master-flag` says otherwise.
+fn use_newest_level(cluster: &mut Cluster, member: Member) {
+    let is_set = cluster.argv(member).iter().any(|it| it.contains("-auto-finish-upgrades"));
+    if matches!(member, Member::Master(_)) && !is_set {
+        cluster.set_flag(member, "auto-finish-upgrades", "true");
     }
 }
 

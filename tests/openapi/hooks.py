@@ -29,6 +29,10 @@ def before_load_schema(ctx: object, raw_schema: object) -> None:
     if isinstance(raw_schema, dict):
         if raw_schema.get("format") == "int64" and "minimum" in raw_schema:
             raw_schema["format"] = "uint64"
+        # The dry run of a change of membership does not return the declared list.
+        if "operationId" in raw_schema and "instead of a list" in raw_schema.get("description", ""):
+            parameters = raw_schema["parameters"]
+            parameters[:] = [it for it in parameters if it["name"] != "dry_run"]
         raw_schema = list(raw_schema.values())
     if isinstance(raw_schema, list):
         for item in raw_schema:

@@ -166,6 +166,7 @@ def backups() -> None:
 
 
 def administration(agent):
+    change("finish_upgrade", {})
     peer = os.environ["CLUSTER_PEER"]
     for operation, body in {
         "add_server": {"id": 1, "peer": peer},
@@ -173,7 +174,7 @@ def administration(agent):
         "replace_server": {"old": 1, "new": 2, "peer": peer},
         "transfer_leader": {},
     }.items():
-        # A cluster of one master can only dry-run these, which the document does not declare.
+        # A single master can only dry-run these, and the document has no schema for that result.
         case = OPERATIONS[operation].Case(
             body=body, media_type="application/json", query={"dry_run": "true"}
         )

@@ -144,6 +144,8 @@ pub(crate) enum LivenessScenario {
     SlowLinks { round_trip_ms: u64 },
 }
 
+/// The first seed in which all masters go back to copies of their disks.
+pub(crate) const FIRST_ROLLBACK_SEED: u64 = 400_000;
 /// The first seed of the liveness mode.
 pub(crate) const FIRST_DEGRADED_SEED: u64 = 500_000;
 
@@ -162,6 +164,8 @@ pub(crate) struct FaultProfile {
     pub(crate) scenario: Option<LivenessScenario>,
     /// Whether the faults of a minority last, as in `world/degraded.rs`.
     pub(crate) is_degraded: bool,
+    /// Whether the scenario of `world/rollback.rs` runs instead of the faults.
+    pub(crate) has_rollback: bool,
     /// Whether some volume creations fail for lack of disk space.
     pub(crate) is_low_on_disk: bool,
     /// Set in the scenario of routine operations, which lasts until its operator is done.
@@ -208,12 +212,16 @@ impl FaultProfile {
             trigger,
             scenario: None,
             is_degraded: false,
+            has_rollback: false,
             routine: None,
             is_low_on_disk: random.random_bool(0.5)
                 || matches!(trigger, Some(FaultTrigger::FailureReport)),
         };
         if seed >= FIRST_DEGRADED_SEED {
             return profile.degraded(&mut random);
+        }
+        if seed >= FIRST_ROLLBACK_SEED {
+            return Self { has_rollback: true, is_low_on_disk: false, ..profile };
         }
         // Some faults last longer than a master keeps a request waiting for a quorum.
         if random.random_ratio(1, 16) {
@@ -303,6 +311,7 @@ impl FaultProfile {
             trigger: None,
             scenario: None,
             is_degraded: false,
+            has_rollback: false,
             is_low_on_disk: random.random_ratio(1, 5),
             routine: Some(routine::Parameters {
                 members,

@@ -9,7 +9,7 @@
 //! 500,000 on run the liveness mode, in which the faults of a minority of the masters last. From
 //! 1,000,000 on they run the scenario of routine operations, with backups from 2,000,000 on,
 //! with lost machines and disks from 4,000,000 on, and with a replicated database
-//! from 5,000,000 on.
+//! from 5,000,000 on. Seeds from 400,000 to 499,999 roll all masters back.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection
@@ -109,6 +109,14 @@ fn liveness() {
     let runs = seeds::run([1, 2, 11].map(|it| fault_profile::FIRST_DEGRADED_SEED + it), 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &world::degraded::REQUIRED);
+}
+
+/// Runs a few seeds in which all masters go back to copies of their disks.
+#[test]
+fn rollbacks() {
+    let runs = seeds::run((0..4).map(|it| fault_profile::FIRST_ROLLBACK_SEED + it), 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &world::rollback::REQUIRED);
 }
 
 /// Runs a seed in which drills pass, and one loses its runner.

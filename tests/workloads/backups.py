@@ -72,7 +72,9 @@ def run(trial):
 
     with from_backup(trial):
         hosts.crash(hosts.MASTERS + hosts.AGENTS)
-        hosts.shell("rm -r cluster/data/*/*")
+        hosts.shell("rm -r cluster/data/*/agent")
+        for it in hosts.MASTERS:
+            hosts.replace_master_disk(it)
         for it in hosts.MASTERS + hosts.AGENTS:
             hosts.boot(it)
         until(lambda: require(len(query("agent list")) == len(hosts.AGENTS), "agents are missing"))

@@ -74,6 +74,10 @@ class Deployment:
         installed.prepare()
         for host in *FIRST_MASTERS, *FIRST_AGENTS, JOINED, PROMETHEUS, *NEW_MASTERS:
             installed.add(host)
+        for host in *FIRST_MASTERS, *NEW_MASTERS:
+            installed.mount_disk(host)
+        # The commands that `follow` has run, once for each host.
+        self.typed: list[str] = []
         self.masters, self.agents = list(FIRST_MASTERS), list(FIRST_AGENTS)
         self.shared: list[tuple[str, str, str]] = []
         self.units: dict[tuple[str, str], subprocess.Popen[bytes]] = {}
@@ -93,13 +97,15 @@ class Deployment:
         printed = ""
         for line in filter(None, script.splitlines()):
             command, _, place = line.replace("TOKEN", printed.strip()).partition(" # on ")
+            groups = {"each master": self.masters, "each agent": self.agents}
+            targets = groups.get(place.split(",")[0], [host])
+            self.typed += [line.partition(" # ")[0].strip()] * len(targets)
             if command.startswith("holdfast doctor"):
                 until(self.require_health)
             elif place in ("", "your machine") and not command.startswith("systemctl"):
                 printed = run(None, command)
             else:
-                groups = {"each master": self.masters, "each agent": self.agents}
-                for it in groups.get(place.split(",")[0], [host]):
+                for it in targets:
                     self.run_on(it, command)
 
     def run_on(self, host: str, command: str) -> None:

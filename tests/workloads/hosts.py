@@ -20,6 +20,8 @@ POWER_CUTS = Counter()
 # The servers that `run` installs outside the system's directories, and the users of their packages.
 PROGRAMS = "restic etcd etcdctl etcdutl mysqld mysql cassandra nodetool cqlsh hdfs"
 USERS = "mysql cassandra hdfs"
+# The masters' own user.
+MASTER_UID = 5050
 # Ends a run that hangs. No step should come near it.
 DEADLINE = int(os.environ.get("DEADLINE", "300"))
 
@@ -114,6 +116,10 @@ def create(prepare=lambda host: None, init_flags=""):
     for host in AGENTS:
         shell(f"truncate -s 32G {host}.img; mkfs.ext4 -q -J size=32 {host}.img")
         mount_disk(host)
+    shell("chmod 711 cluster/hosts")
+    for host in MASTERS:
+        shell(f"chown -R {MASTER_UID}:{MASTER_UID} cluster/hosts/{name(host)}")
+        replace_master_disk(host)
     for host in MASTERS + AGENTS:
         connect(host)
         prepare(host)
@@ -123,6 +129,18 @@ def create(prepare=lambda host: None, init_flags=""):
 
 def mount_disk(host):
     shell(f"mkdir -p cluster/data/{name(host)}; mount -o loop,noinit_itable {host}.img cluster/data/{name(host)}")
+
+
+def replace_master_disk(host: str) -> None:
+    """Mounts an empty disk at the work directory of a stopped master."""
+    folder = Path("cluster/data", name(host), "master")
+    if folder.is_mount():
+        shell(f"umount {folder}; rm {host}.img")
+    folder.mkdir(parents=True, exist_ok=True)
+    if "NO_MASTER_DISKS" not in os.environ:
+        shell(f"truncate -s 32G {host}.img; mkfs.ext4 -q -J size=32 {host}.img")
+        shell(f"mount -o loop,noinit_itable {host}.img {folder}")
+    os.chown(folder, MASTER_UID, MASTER_UID)
 
 
 def loop_device(host):
@@ -165,6 +183,8 @@ def boot(host):
     if kind == "agent":
         line += " --isolation auto"
         line += f" --dns-listen {host}:53 --cgroups-root {cgroups_root(host)} --boot-id boot-{POWER_CUTS[host]}"
+    else:
+        line = f"setpriv --reuid {MASTER_UID} --regid {MASTER_UID} --clear-groups {line}"
     # A copy of another host's mount would keep that file system in memory through its power cut.
     script = "".join(f"umount cluster/data/{name(it)}; " for it in AGENTS if it != host)
     if Path(f"{host}.hosts").exists():
@@ -265,10 +285,11 @@ def kill_leader():
 
 
 def replace_masters(snapshot):
+    """Restores all masters at once on new disks, which also works while some are cut off."""
     crash(MASTERS)
     peers = ",".join(f"{number}={host}:6050" for number, host in enumerate(MASTERS, 1))
     for number, host in enumerate(MASTERS, 1):
-        shell(f"rm -r cluster/data/{host}/master")
+        replace_master_disk(host)
         holdfast(f"snapshot restore {snapshot} --id {number} --peers {peers} --work-dir cluster/data/{host}/master")
         boot(host)
 

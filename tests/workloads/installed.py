@@ -2,11 +2,13 @@
 
 Each host has a network namespace, and its own /etc/holdfast, /etc/prometheus, /var/lib and /mnt.
 All share /mnt/backups. `ssh` enters a host, and `start` runs the commands of a systemd unit there.
+A master's work directory is a disk of its own, with ext4 on a loop device.
 Of a unit's sandbox, only the user and a read-only /etc/holdfast and /mnt apply.
 """
 
 import shlex
 import subprocess
+import uuid
 from collections import defaultdict
 from pathlib import Path
 
@@ -19,7 +21,7 @@ host=$1; shift
 exec env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin \\
   nsenter --net="/run/netns/$host" unshare --mount sh -ec "
     for it in etc/holdfast etc/prometheus var/lib mnt; do
-      mount --bind /run/hosts/$host/\\$it /\\$it
+      mount --rbind /run/hosts/$host/\\$it /\\$it
     done
     mount --bind /run/shared /mnt/backups
     cd /; $*"
@@ -35,7 +37,8 @@ def prepare() -> None:
         ln holdfast bin; cp "$(command -v restic)" bin; chmod 755 bin/*
         mount --bind bin /usr/local/bin
         for it in /run /mnt; do mount -t tmpfs -o mode=755 none $it; done
-        mkdir /run/netns /run/shared; cp -a /etc /run/etc; mount --bind /run/etc /etc
+        mkdir /run/netns /run/shared /run/disks
+        cp -a /etc /run/etc; mount --bind /run/etc /etc
         mkdir -p /etc/holdfast
         if ! id holdfast; then
           echo holdfast:x:5050:5050::/var/lib/holdfast:/bin/sh >> /etc/passwd
@@ -50,6 +53,31 @@ def add(host: str) -> None:
     hosts.connect(host)
     for folder in "etc/holdfast", "etc/prometheus", "var/lib", "mnt/backups":
         Path("/run/hosts", host, folder).mkdir(parents=True)
+
+
+def work_dir(host: str) -> Path:
+    return Path("/run/hosts", host, "var/lib/holdfast/master")
+
+
+def mount_disk(host: str, image: str = "") -> None:
+    """Replaces the disk of a stopped master, by default with an empty one that root owns."""
+    folder = work_dir(host)
+    if folder.is_mount():
+        hosts.shell(f"umount {folder}")
+    if not image:
+        image = f"/run/disks/{uuid.uuid4()}"
+        hosts.shell(f"truncate -s 16G {image}; mkfs.ext4 -q -J size=8 {image}")
+    hosts.shell(f"mkdir -p {folder}; mount -o loop,noinit_itable {image} {folder}")
+
+
+def copy_disk(host: str) -> str:
+    """Returns an image of a running master's disk, like the snapshot of a virtual machine."""
+    folder, copy = work_dir(host), f"/run/disks/{uuid.uuid4()}"
+    hosts.shell(f"""
+        device=$(findmnt -no SOURCE --mountpoint {folder}); image=$(losetup -nO BACK-FILE $device)
+        fsfreeze -f {folder}; trap 'fsfreeze -u {folder}' EXIT
+        cp --sparse=always $image {copy}""")
+    return copy
 
 
 def run(host: str | None, script: str) -> str:

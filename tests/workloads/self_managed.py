@@ -205,6 +205,7 @@ class Cluster(Deployment):
         self.check_work()
 
     def convert(self) -> None:
+        holdfast("upgrade finish")
         steps = holdfast("init convert --out production")
         (copy,) = re.findall(r"rsync .*/etc/holdfast/", steps)
         for host in *self.masters, *FIRST_AGENTS:

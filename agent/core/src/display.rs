@@ -13,7 +13,10 @@ pub(crate) struct MessageDisplay<'a>(pub(crate) &'a AgentMessage);
 impl fmt::Display for MessageDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            AgentMessage::Register(registration) => register(f, registration),
+            AgentMessage::Register(registration) => {
+                register(f, registration)?;
+                registration.seen_version.map_or(Ok(()), |it| write!(f, ", seen version {it}"))
+            }
             AgentMessage::Report { upto, exceptions } => {
                 let failed = exceptions.iter().map(|(seq, reason)| format!("{seq}: {reason}"));
                 write!(f, "report up to {upto}, failed {}", list(failed))

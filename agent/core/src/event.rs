@@ -133,6 +133,8 @@ pub enum Pause {
 pub enum Write {
     /// The highest fence seen.
     Fence(Fence),
+    /// The resource version that the leader with this fence has sent.
+    SeenVersion(Fence, u64),
     /// The agent id.
     AgentId(AgentId),
     /// The masters' public addresses.
@@ -328,6 +330,8 @@ pub struct DurableState {
     pub agent_id: Option<AgentId>,
     /// Highest fence seen.
     pub fence: Option<Fence>,
+    /// The last resource version that a leader has sent, with its fence.
+    pub seen_version: Option<(Fence, u64)>,
     /// The masters' public addresses, as the cluster last listed them.
     pub masters: Vec<String>,
     /// The last order that succeeded or failed.
@@ -431,6 +435,7 @@ impl fmt::Display for Write {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fence(fence) => write!(f, "fence {fence}"),
+            Self::SeenVersion(_, version) => write!(f, "seen version {version}"),
             Self::AgentId(agent_id) => write!(f, "agent_id {agent_id}"),
             Self::Masters(masters) => write!(f, "masters {}", masters.join(",")),
             Self::Intents(orders) => write!(f, "intents {}", list(orders.iter().map(order))),

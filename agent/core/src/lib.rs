@@ -72,6 +72,7 @@ pub struct Core {
     identity: Identity,
     agent_id: Option<AgentId>,
     fence: Option<Fence>,
+    seen_version: Option<(Fence, u64)>,
     masters: Vec<String>,
     /// Random for each process.
     nonce: u64,
@@ -141,6 +142,7 @@ impl Core {
             identity,
             agent_id: durable.agent_id,
             fence: durable.fence,
+            seen_version: durable.seen_version,
             masters: durable.masters,
             nonce,
             scheme,
@@ -344,6 +346,21 @@ impl Core {
         self.fence = Some(fence);
     }
 
+    /// Returns the last resource version, unless it is from another cluster or incarnation.
+    fn seen_version(&self) -> Option<u64> {
+        let ((sender, version), own) = self.seen_version.as_ref().zip(self.fence.as_ref())?;
+        (sender.cluster_id == own.cluster_id && sender.incarnation == own.incarnation)
+            .then_some(*version)
+    }
+
+    /// A lower version is stored too: its sender has already seen the higher one.
+    fn store_version(&mut self, version: u64, actions: &mut Vec<Action>) {
+        if let Some(fence) = self.fence.clone().filter(|_| self.seen_version() != Some(version)) {
+            actions.push(Action::Checkpoint(vec![Write::SeenVersion(fence.clone(), version)]));
+            self.seen_version = Some((fence, version));
+        }
+    }
+
     fn exit(&mut self, reason: String, actions: &mut Vec<Action>) {
         self.ended = true;
         actions.push(Action::Exit(reason));
@@ -393,6 +410,7 @@ impl Core {
                 self.send_deferred(actions);
             }
             MasterMessage::Instruct(instruction) => self.enqueue_instruction(instruction),
+            MasterMessage::Position { version, .. } => self.store_version(version, actions),
             MasterMessage::Ping => actions.push(Action::Send(AgentMessage::Pong)),
             MasterMessage::Masters(masters) => {
                 if masters != self.masters {
@@ -509,6 +527,8 @@ impl Core {
             features: self.features,
             agent_id: self.agent_id.clone(),
             fence: self.fence.clone(),
+            seen_version: self.seen_version(),
+            ahead_of: None,
             info: self.identity.info.clone(),
             applied_seq: self.applied_seq,
             resources_digest: self.total.reported_digest(),

@@ -92,7 +92,11 @@ impl Probe {
 
     fn test(&self) -> Option<Failure> {
         let _watch = self.watchdog.watch(Subject::Disk(self.disk.clone()));
-        if let Some(error) = health::failure(&self.path) {
+        let failure = match self.disk.root {
+            Some(_) => health::volume_disk_failure(&self.path),
+            None => health::failure(&self.path),
+        };
+        if let Some(error) = failure {
             // A failed file system may not answer at all, but the one around it does.
             let is_mount_point = open_root(&self.path).map_or_else(
                 |_| self.path.parent().is_some_and(|it| open_root(it).is_ok()),

@@ -182,9 +182,9 @@ impl Attempt<'_> {
         finder: &mut LeaderFinder,
     ) -> AttemptOutcome {
         let (outbox, outbox_rx) = mpsc::channel(OUTBOX_MAX);
-        // The core knows nothing of heartbeats. A master that does not accept them ignores the bit.
-        let own =
-            if self.driver.watchdog.is_some() { Features::HEARTBEATS } else { Features::NONE };
+        // Emulated agents have neither of these. A master ignores the bits that it does not know.
+        let own = Features::HEARTBEATS.with(Features::POSITIONS);
+        let own = if self.driver.watchdog.is_some() { own } else { Features::NONE };
         let outgoing = ReceiverStream::new(outbox_rx).map(move |mut message| {
             if let AgentMessage::Register(registration) = &mut message {
                 registration.features = registration.features.with(own);
@@ -270,7 +270,7 @@ impl Attempt<'_> {
         Some(JoinSet::from_iter([self.driver.watchdog.clone()?.send_heartbeats(outbox?)]))
     }
 
-    async fn deliver(&self, fence: Fence, message: MasterMessage) {
+    async fn deliver(&self, term: Term, fence: Fence, message: MasterMessage) {
         if let (Some(names), MasterMessage::Orders(_)) = (&self.driver.names, &message) {
             names.invalidate();
         }
@@ -282,7 +282,7 @@ impl Attempt<'_> {
             MasterMessage::Ping => self.pool.prefetch(&self.driver.masters()),
             _ => {}
         }
-        self.driver.hints.set_term(fence.term);
+        self.driver.hints.set_term(term);
         self.driver.received(self.id, fence, message).await;
     }
 
@@ -303,7 +303,7 @@ impl Attempt<'_> {
         // The master closes the stream right after a rejection or `Unregistered`. Stop reading
         // then, so that the core's signal decides the outcome and not the end of the stream.
         let mut is_finished = false;
-        let mut term = Term::default();
+        let mut term = None;
         let (mut _names, mut _principals, mut _heartbeats) = (None, None, None);
         loop {
             tokio::select! {
@@ -312,7 +312,7 @@ impl Attempt<'_> {
                     Some(Signal::Registered { agent_id, ping_interval }) => {
                         ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
                         deadline = deadline_after(ping_timeout);
-                        finder.registered(target, agent_id.as_str(), term);
+                        finder.registered(target, agent_id.as_str(), term.unwrap_or_default());
                         self.pool.prefetch(&self.driver.masters());
                         _principals = self.follow_access();
                         _names = self.follow_names(extras.names.clone(), agent_id.as_str());
@@ -348,8 +348,9 @@ impl Attempt<'_> {
                             if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
                                 deadline = deadline_after(ping_timeout);
                             }
-                            (term, is_finished) = (fence.term, is_last(&message));
-                            self.deliver(fence, message).await;
+                            is_finished = is_last(&message);
+                            let term = *term.get_or_insert(leader_term(&fence, &message));
+                            self.deliver(term, fence, message).await;
                         }
                         Err(error) => return AttemptOutcome::Lost(error.to_string()),
                     }
@@ -361,6 +362,11 @@ impl Attempt<'_> {
             }
         }
     }
+}
+
+/// Returns the leader's Raft term, from the first message of a session.
+const fn leader_term(fence: &Fence, first: &MasterMessage) -> Term {
+    if let MasterMessage::Position { term, .. } = first { *term } else { fence.term }
 }
 
 /// Returns whether the master closes the stream after this message.

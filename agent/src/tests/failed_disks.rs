@@ -83,7 +83,7 @@ fn a_failed_removal_is_repeated_after_a_restart_and_spares_a_later_volume() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_read_only_disk_has_failed_and_loses_its_destroyed_volume_after_the_repair() {
+fn a_read_only_disk_takes_no_volume_and_loses_a_destroyed_one_once_it_is_writable() {
     test_support::require::root();
     for kind in [DiskKind::Path, DiskKind::Mount] {
         let disk = Mounted::tmpfs("size=1m");
@@ -94,7 +94,10 @@ fn a_read_only_disk_has_failed_and_loses_its_destroyed_volume_after_the_repair()
 
         disk.mount("remount,ro");
         assert!(health::failure(disk.path()).is_some());
+        assert!(health::volume_disk_failure(disk.path()).is_none());
         agent.serve(&[vec![fixture.destroy(&[("a", 64)])]]);
+        agent.serve(&[vec![fixture.create(&[("b", 64)])]]);
+        assert!(agent.failures()[0].contains("Read-only file system"), "{:?}", agent.failures());
         drop(agent);
         let mut agent = fixture.start();
         agent.check_volumes();

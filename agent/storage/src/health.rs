@@ -1,5 +1,5 @@
 //! Tests whether a disk accepts writes, and tells a failed disk from one that is full or missing,
-//! denies access, or lacks a feature.
+//! is mounted read-only, denies access, or lacks a feature.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -7,6 +7,8 @@ use std::path::Path;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
+
+use crate::mounts;
 
 /// The errors of a broken device, a corrupt or read-only file system, and a lost file server.
 const FAILURES: [Errno; 11] = [
@@ -32,11 +34,23 @@ pub(crate) fn is_failure(error: &io::Error) -> bool {
 pub fn failure(directory: &Path) -> Option<io::Error> {
     match write(directory) {
         // The write has proved nothing, so a weaker test decides.
-        Err(error) if !is_failure(&error) => File::open(directory).and_then(|it| it.sync_all()),
+        Err(error) if !is_failure(&error) => sync(directory),
         result => result,
     }
     .err()
     .filter(is_failure)
+}
+
+/// Like [`failure`], for a disk that has only volumes. An operator may mount it read-only.
+pub fn volume_disk_failure(directory: &Path) -> Option<io::Error> {
+    let error = failure(directory)?;
+    let is_intended = error.kind() == io::ErrorKind::ReadOnlyFilesystem
+        && mounts::is_read_only(directory).unwrap_or(false);
+    if is_intended { sync(directory).err().filter(is_failure) } else { Some(error) }
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }
 
 /// Writes and syncs a file without a name, because the root of a MOUNT disk is also its volume.

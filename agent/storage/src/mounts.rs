@@ -2,8 +2,9 @@
 //! escapes in paths nor accepts paths that are not UTF-8.
 
 use std::collections::BTreeSet;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// The kernel's mount table.
@@ -12,6 +13,21 @@ pub const MOUNTINFO: &str = "/proc/self/mountinfo";
 /// Returns all mount points.
 pub fn mount_points() -> io::Result<BTreeSet<PathBuf>> {
     Ok(parse_mount_points(&fs::read(MOUNTINFO)?))
+}
+
+/// Returns whether the mount of a directory is read-only. Unlike `statvfs`, this ignores the flag
+/// of the file system, which the kernel also sets after an error.
+pub(crate) fn is_read_only(directory: &Path) -> io::Result<bool> {
+    let file = fs::File::open(directory)?;
+    let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd()))?;
+    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"));
+    let table = fs::read(MOUNTINFO)?;
+    Ok(id.is_some_and(|id| has_read_only_option(&String::from_utf8_lossy(&table), id.trim())))
+}
+
+fn has_read_only_option(table: &str, id: &str) -> bool {
+    let line = table.lines().find(|line| line.split(' ').next() == Some(id));
+    line.and_then(|line| line.split(' ').nth(5)?.split(',').next()) == Some("ro")
 }
 
 /// Extracts the fifth field of each line, in which spaces and backslashes are octal escapes.
@@ -46,6 +62,16 @@ fn unescape(field: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_read_only_file_system_is_not_a_read_only_mount() {
+        let table = "36 1 8:0 / /a rw,noatime - ext4 /dev/x ro,errors=remount-ro\n\
+                     3 1 8:1 / /b ro,noatime - ext4 /dev/y ro\n";
+        assert_eq!(
+            ["36", "3", "4"].map(|id| has_read_only_option(table, id)),
+            [false, true, false]
+        );
+    }
 
     #[test]
     fn mount_points_of_a_table() {

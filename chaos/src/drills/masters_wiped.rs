@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::Context as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
@@ -76,7 +76,6 @@ async fn wipe(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::Resul
         violations.extend(fixture.lost_data(agent)?);
     }
 
-    let stale_term = term(fixture).await?;
     let begin = Instant::now();
     stop_masters(fixture).await?;
     for dir in master_dirs(fixture) {
@@ -84,14 +83,9 @@ async fn wipe(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::Resul
         fs::rename(sibling(&dir, "aside"), &dir)?;
     }
     fixture.start_dead()?;
-    // The agents may have followed the older copy into a later term, and never go back to an
-    // earlier one. Each restart takes the right masters one term further.
-    while loss == Loss::Older && term(fixture).await? < stale_term {
-        stop_masters(fixture).await?;
-        start_masters(fixture)?;
-    }
     let restored = fixture.settle(Failures::Forbidden).await?;
     violations.extend(restored.violations);
+    finish_restore(fixture).await?;
     Ok(Round {
         round,
         target: "masters".to_owned(),
@@ -103,12 +97,20 @@ async fn wipe(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::Resul
     })
 }
 
-/// The leader's term.
-async fn term(fixture: &Fixture) -> anyhow::Result<u64> {
-    let address = fixture.leader_address().await?;
-    let server = fixture.workload.client.get(&address, "/api/v1/server").await;
-    let server = server.map_err(|error| anyhow::anyhow!("{error}"))?;
-    server["term"].as_u64().context("the leader does not report its term")
+/// The agents may have followed the older copy into a later term, which opens a restore.
+async fn finish_restore(fixture: &Fixture) -> anyhow::Result<()> {
+    const PATH: &str = "/api/v1/restore";
+    let (address, client) = (fixture.leader_address().await?, &fixture.workload.client);
+    wait::until("no restore is open", DEADLINE, async || {
+        let status = client.get(&address, PATH).await?;
+        if status["open"] == false {
+            return Ok(());
+        }
+        client.send_with_reply(&address, PATH, None, &json!({"finish": {}})).await;
+        Err(status.to_string())
+    })
+    .await?;
+    Ok(())
 }
 
 fn masters(fixture: &Fixture) -> Vec<Member> {

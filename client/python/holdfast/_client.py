@@ -161,7 +161,8 @@ class Client:
     def watch(self, after: str = "now", *, timeout: float | None = None) -> "Watch":
         """Subscribes at once, and returns the events after a cursor, each once and in order.
 
-        The iterator raises `TimeoutError` after `timeout` seconds without an event.
+        The iterator raises `TimeoutError` after `timeout` seconds without an event. After
+        `Refused` with the reason CURSOR_EXPIRED, start a new watch and read the state again.
         """
         return Watch(self, after, timeout)
 

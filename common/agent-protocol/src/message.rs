@@ -160,6 +160,13 @@ pub struct Registration {
     /// The stamps of all volumes, sorted by role and id. Older agents send none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<CopyReport>,
+    /// The last resource version that a leader of the fence's incarnation has sent it. It is logged
+    /// only together with `ahead_of`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seen_version: Option<u64>,
+    /// The term of a leader that has found the agent ahead of its log. Agents never send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ahead_of: Option<Term>,
     /// A random number that distinguishes this process from one started on a copy of its work
     /// directory. Only the leader needs it, so it is not logged. Older agents send none.
     #[serde(skip)]
@@ -422,6 +429,14 @@ pub enum MasterMessage {
     Transfers(Vec<Transfer>),
     /// All backup work of the agent. It stops any other. Sent only if the agent supports it.
     Backups(Vec<BackupWork>),
+    /// The masters' progress, by which the agent can later show that they went back in time. Sent
+    /// only if the agent supports it.
+    Position {
+        /// The leader's Raft term. After a rollback of the masters, the fence may have a later one.
+        term: Term,
+        /// The agent's resource version, which follows the log index of its last change.
+        version: u64,
+    },
     /// A liveness check.
     Ping,
     /// A ping that also lists the public addresses of all masters. Sent after the welcome and

@@ -122,6 +122,10 @@ pub enum Kind {
     RestartPending,
     /// A host cannot use the shared settings, and runs with its previous ones.
     SettingsFailed,
+    /// The masters have recently raised an alarm.
+    Alarm,
+    /// The leader deletes nothing, because an agent was ahead of it during an unfinished upgrade.
+    DeletionsPaused,
 }
 
 /// The part of the cluster that a finding is about.

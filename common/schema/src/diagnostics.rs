@@ -80,6 +80,15 @@ versioned! {
         /// The phase of an unfinished rotation of the certificate authorities.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub ca_rotation: Option<String>,
+        /// The masters' alarms of the last day, newest first, for callers who may manage masters.
+        #[serde(default)]
+        pub alarms: Vec<String>,
+        /// Whether the open restore rests only on agents that say they are ahead of the masters.
+        #[serde(default)]
+        pub rollback_claimed: bool,
+        /// Whether an agent was ahead during an unfinished upgrade, so this leader deletes nothing.
+        #[serde(default)]
+        pub deletions_paused: bool,
     }
 }
 

@@ -72,7 +72,8 @@ open_enum! {
         Heartbeat = "HEARTBEAT": "The master is alive.",
         ReservationUpdated = "RESERVATION_UPDATED": "Resources were reserved or released.",
         ReservationExpiring = "RESERVATION_EXPIRING": "A lease will end unless it is renewed.",
-        VolumeUpdated = "VOLUME_UPDATED": "Volumes were created, resized, destroyed or lost.",
+        VolumeUpdated = "VOLUME_UPDATED":
+            "Volumes were created, adopted, resized, destroyed or lost.",
         VolumesSafeguarded = "VOLUMES_SAFEGUARDED":
             "Volumes were protected, unprotected, trashed or restored.",
         OperationUpdated = "OPERATION_UPDATED": "An operation was accepted or has ended.",

@@ -89,7 +89,7 @@ open_enum! {
         Busy = "BUSY": "Another change has to end first.",
         VersionMismatch = "VERSION_MISMATCH": "The object has changed since it was read.",
         KeyReused = "KEY_REUSED": "The idempotency key was used for a different call.",
-        CursorExpired = "CURSOR_EXPIRED": "The events after the cursor are not retained.",
+        CursorExpired = "CURSOR_EXPIRED": "The cursor is too old, or from before a restore.",
         NoLeader = "NO_LEADER": "The call has not reached a leader. Nothing was changed.",
         Overloaded = "OVERLOADED": "The masters cannot take the call yet. Nothing was changed.",
         DiskFull = "DISK_FULL": "The masters' disks are full. Nothing was changed.",

@@ -89,7 +89,7 @@ impl Machine for Replica {
         let commands = batch.commands.iter();
         let outcomes = commands.map(|command| {
             let (response, effects) = self.state.apply(now, command);
-            self.history.record(&self.state, now, &effects);
+            self.history.record(&self.state, now, &command.kind, &effects);
             if let CommandKind::Drill(DrillCommand { id, step }) = command.kind
                 && let DrillStep::Transfer(term) | DrillStep::Isolate(term, _) = step
                 && matches!(response, Response::Done)
@@ -100,6 +100,7 @@ impl Machine for Replica {
             (response, effects)
         });
         let outcomes = outcomes.collect();
+        self.history.finish_entry(&self.state, index);
         self.state.refresh_index();
         if batch.commands.iter().any(|command| sets_acls(&command.kind)) {
             self.acls.send_replace(self.state.acls().cloned());
@@ -144,8 +145,8 @@ impl Machine for Replica {
         let acls = watch::Sender::new(state.acls().cloned());
         Ok(Self {
             accounts: watch::Sender::new(Arc::clone(state.accounts())),
+            history: History::from_snapshot(&state),
             state,
-            history: History::from_snapshot(),
             acls,
             member_updates: watch::Sender::default(),
             drill_fault: None,

@@ -207,15 +207,26 @@ impl App {
         OwnedReadContext { view, offers, authorizer: self.config.authorizer.clone(), principal }
     }
 
-    /// Fails with 503 until the feature level is active, as during a rolling upgrade.
+    /// Fails unless the feature level is active: with 503 if it rises by itself, and otherwise with
+    /// 409, which clients do not retry.
     pub(super) fn check_level(&self, level: u32) -> Result<(), ApiError> {
-        if self.handle.level() >= level {
+        let active = self.handle.level();
+        if active >= level {
             return Ok(());
         }
-        Err(ApiError::Overloaded {
-            reason: "not all masters support this feature yet; finish the upgrade",
-            retry_after: Duration::from_secs(1),
-        })
+        if active == crate::state::command::level::FIRST || self.config.finishes_upgrades {
+            return Err(ApiError::Overloaded {
+                reason: "this feature is enabled once every master has answered and is upgraded",
+                retry_after: Duration::from_secs(1),
+            });
+        }
+        Err(ApiError::conflict(
+            format!(
+                "This needs feature level {level}, and the cluster stays at level {active} until \
+                 `holdfast upgrade finish`"
+            ),
+            "Finish the upgrade once no master needs to go back to the previous release",
+        ))
     }
 
     /// Returns the state that a read is served from.

@@ -257,6 +257,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::RemoveServer => servers::change(app, request, MemberCall::Remove).await,
         Route::ReplaceServer => servers::change(app, request, MemberCall::Replace).await,
         Route::TransferLeader => servers::change(app, request, MemberCall::TransferLeader).await,
+        Route::FinishUpgrade => Box::pin(extension::upgrade::finish(app, request)).await,
         Route::GetDrill => reader.state(&|it| drills::show(app, it.view, request)).await,
         Route::StepDrill => Box::pin(drills::step(app, request)).await,
         Route::ListDrillInstances => {
@@ -278,6 +279,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::CreateToken => Box::pin(join::tokens::create(app, request)).await,
         Route::CreateMasterToken => Box::pin(join::tokens::create_for_master(app, request)).await,
         Route::JoinMaster => Box::pin(join::masters::join(app, request)).await,
+        Route::ExportKeys => Box::pin(join::masters::export(app, request)).await,
         Route::AdvanceJoin => Box::pin(join::promotion::advance(app, request)).await,
         Route::GetCa => Box::pin(join::ca::status(app, request)).await,
         Route::RotateCa => Box::pin(join::ca::rotate(app, request)).await,

@@ -2,7 +2,9 @@
 
 use resources::types::id::MasterId;
 
-use super::{Address, Config, ConfigError, Flags, InvalidAddress, Join, Peers};
+use super::{
+    Address, Config, ConfigError, Flags, InvalidAddress, Join, PEER_PORT_OFFSET, Peers, address,
+};
 
 impl Config {
     /// Returns the likely peer addresses of the masters of `--join`, whose two ports are taken to
@@ -15,6 +17,40 @@ impl Config {
 }
 
 impl Flags {
+    /// Returns `--listen`, `--advertise` and `--peer-listen`, or their defaults.
+    pub(super) fn addresses(&self) -> Result<[Address; 3], ConfigError> {
+        let listen = address("listen", &self.listen)?;
+        let advertise = match &self.advertise {
+            Some(text) => address("advertise", text)?,
+            None => listen.clone(),
+        };
+        if advertise.is_wildcard() {
+            let flag = if self.advertise.is_some() { "advertise" } else { "listen" };
+            return Err(ConfigError::Wildcard { flag, value: advertise });
+        }
+        let peer_listen = match &self.peer_listen {
+            Some(text) => address("peer-listen", text)?,
+            None => listen.with_port(
+                listen
+                    .port()
+                    .checked_add(PEER_PORT_OFFSET)
+                    .ok_or(ConfigError::PeerPort { listen_port: listen.port() })?,
+            ),
+        };
+        Ok([listen, advertise, peer_listen])
+    }
+
+    /// Returns this master's Raft address, and those of the others in `--peers`. It reads no file.
+    ///
+    /// # Errors
+    /// Fails if an address is invalid.
+    pub fn peer_addresses(&self) -> Result<(Address, Vec<Address>), ConfigError> {
+        let [_, advertise, bound] = self.addresses()?;
+        let mut others = self.peers.as_deref().map(peers).transpose()?.unwrap_or_default();
+        let dialed = others.remove(&MasterId(self.id)).unwrap_or(advertise.with_port(bound.port));
+        Ok((if bound.is_wildcard() { dialed } else { bound }, others.into_values().collect()))
+    }
+
     /// Returns the initial members, which include this master, or the cluster to join.
     pub(super) fn members(&self, id: MasterId) -> Result<(Peers, Option<Join>), ConfigError> {
         match (&self.peers, &self.join) {

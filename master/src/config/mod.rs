@@ -111,6 +111,8 @@ pub struct Config {
     pub weights: BTreeMap<Role, Weight>,
     /// Whether a follower forwards operator calls instead of redirecting them.
     pub forwards_to_leader: bool,
+    /// Whether the leader raises the feature level without an operator.
+    pub finishes_upgrades: bool,
     /// Whether frameworks may run as root.
     pub allows_root: bool,
     /// Whether a v0 driver may advertise another address than the one it connects from.
@@ -268,24 +270,7 @@ impl Flags {
     /// # Errors
     /// Returns the first error found.
     pub fn into_config(self) -> Result<Config, ConfigError> {
-        let listen = address("listen", &self.listen)?;
-        let advertise = match &self.advertise {
-            Some(text) => address("advertise", text)?,
-            None => listen.clone(),
-        };
-        if advertise.is_wildcard() {
-            let flag = if self.advertise.is_some() { "advertise" } else { "listen" };
-            return Err(ConfigError::Wildcard { flag, value: advertise });
-        }
-        let peer_listen = match &self.peer_listen {
-            Some(text) => address("peer-listen", text)?,
-            None => listen.with_port(
-                listen
-                    .port()
-                    .checked_add(PEER_PORT_OFFSET)
-                    .ok_or(ConfigError::PeerPort { listen_port: listen.port() })?,
-            ),
-        };
+        let [listen, advertise, peer_listen] = self.addresses()?;
         let id = MasterId(self.id);
         let (peers, join) = self.members(id)?;
         let identities = self.tls.identities()?;
@@ -320,6 +305,7 @@ impl Flags {
             weights: self.role_weights(whitelist.as_ref())?,
             whitelist,
             forwards_to_leader: self.forward_to_leader,
+            finishes_upgrades: self.auto_finish_upgrades,
             allows_root: self.root_submissions,
             allows_driver_address_mismatch: self.allow_driver_address_mismatch,
             allocator: self.allocator(description.domain.as_ref())?,
@@ -445,6 +431,7 @@ impl Flags {
         put("zk_tls", switch(self.tls.zk_tls));
         put("audit_trail_mb", self.audit_trail_mb.to_string());
         put("forward_to_leader", switch(self.forward_to_leader));
+        put("auto_finish_upgrades", switch(self.auto_finish_upgrades));
         put("web_ui", switch(self.web_ui));
         put("root_submissions", switch(self.root_submissions));
         put("heartbeat_interval", flags::duration_text(self.heartbeat_interval));

@@ -32,8 +32,8 @@ pub struct FlagParser {
 const PLAIN: &str = "agent_ping_timeout agent_removal_rate_limit agent_reregister_timeout \
     allocation_interval allocator_agent_recovery_factor allocator_recovery_timeout \
     allow_driver_address_mismatch audit_trail_mb authenticate_agents authenticate_http_frameworks \
-    authenticate_http_readonly authenticate_http_readwrite election_timeout filter_gpu_resources \
-    forward_to_leader heartbeat_interval max_agent_ping_timeouts \
+    authenticate_http_readonly authenticate_http_readwrite auto_finish_upgrades election_timeout \
+    filter_gpu_resources forward_to_leader heartbeat_interval max_agent_ping_timeouts \
     max_operator_event_stream_subscribers offer_timeout recovery_agent_removal_limit \
     registry_gc_interval registry_max_agent_age registry_max_agent_count require_agent_domain \
     root_submissions web_ui zk_tls";

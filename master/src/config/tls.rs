@@ -81,14 +81,20 @@ impl Config {
 }
 
 impl TlsFlags {
+    /// Returns `--issuer-dir`, or its default.
+    #[must_use]
+    pub fn issuer_dir(&self) -> PathBuf {
+        let beside = PathBuf::from(path(self.tls_cert.as_deref().unwrap_or_default()));
+        self.issuer_dir
+            .as_deref()
+            .map_or_else(|| beside.with_file_name("issuer"), |it| path(it).into())
+    }
+
     /// Loads the certificates and keys.
     pub(super) fn identities(&self) -> Result<Identities, ConfigError> {
         let public = files([&self.tls_cert, &self.tls_key, &self.tls_ca]);
         let peer = files([&self.peer_tls_cert, &self.peer_tls_key, &self.peer_tls_ca]);
-        let issuer_dir = match &self.issuer_dir {
-            Some(dir) => path(dir).into(),
-            None => public.cert.clone().unwrap_or_default().with_file_name("issuer"),
-        };
+        let issuer_dir = self.issuer_dir();
         let store = Store::new(&issuer_dir, [&public, &peer]);
         let store = store.filter(|_| issuer_dir.join(PEER_ISSUER).exists());
         if store.is_none() && public.cert.is_some() && !self.api_name.is_empty() {

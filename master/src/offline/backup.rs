@@ -133,6 +133,12 @@ impl Backup {
         }
     }
 
+    /// Returns the generation of the certificate authorities that the cluster had.
+    #[must_use]
+    pub fn ca_generation(&self) -> u64 {
+        self.replica.state().rotation_step().generation
+    }
+
     /// Creates the work directory for one master of the restored cluster. Directories restored from
     /// the same file with the same members hold identical state.
     ///
@@ -150,6 +156,13 @@ impl Backup {
         let target = RestoreTarget { id, peers, work_dir, cluster_id };
         Ok(raft::restore::<Replica>(&archive, target).await?)
     }
+}
+
+/// Returns the cluster of a work directory, unless that is empty or damaged.
+pub async fn cluster_of(work_dir: &Path) -> Option<String> {
+    let offline = raft::Offline::<Replica>::open(work_dir).await.ok()?;
+    let id = offline.summary().cluster_id;
+    offline.close().await.ok().and(id)
 }
 
 fn agents(state: &State) -> Vec<AgentSummary> {

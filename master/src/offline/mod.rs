@@ -3,7 +3,9 @@
 //! - `backup.rs`: inspects a backup and restores work directories from it
 //! - `recovery.rs`: turns one surviving master into a new cluster
 //! - `dump.rs`: prints the log, the state and the audit log as JSON
+//! - `guards.rs`: the records that keep a restore from going wrong
 
 pub mod backup;
 pub mod dump;
+pub mod guards;
 pub mod recovery;

@@ -134,5 +134,6 @@ pub(crate) fn leader_config(config: &Config, wall: WallClock) -> leader::Config 
         weights: config.weights.clone(),
         removal: config.removal,
         agent_gc: config.agent_gc,
+        finishes_upgrades: config.finishes_upgrades,
     }
 }

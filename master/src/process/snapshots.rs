@@ -16,9 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
 use crate::diagnostics::SnapshotReport;
-use crate::leader::{Consistency, Handle, Leadership};
+use crate::leader::Handle;
 
-/// The longest delay after a failure.
+/// The longest delay after a failure, and between checks of the newest file.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The time after which an unfinished backup is reported as failing.
 const STALLED_AFTER: Duration = Duration::from_secs(300);
@@ -35,19 +35,20 @@ pub(crate) async fn run(handle: Handle, config: Arc<Config>, report: Arc<Mutex<S
             tracing::error!("{error}");
         }
     };
+    let verified = Arc::default();
     loop {
-        let mut attempt = Box::pin(save_if_due(&handle, &config, directory));
+        let mut attempt = Box::pin(save_if_due(&handle, &config, directory, &verified));
         // A write to a hung mount cannot be cancelled, so no second one starts beside it.
         let result = loop {
             match timeout(STALLED_AFTER, &mut attempt).await {
                 Ok(result) => break result,
-                Err(_) => fail("there is no leader, or the directory does not respond".to_owned()),
+                Err(_) => fail("no leader confirms its state, or the directory hangs".to_owned()),
             }
         };
         let delay = match result {
             Ok(saved_at) => {
                 *report.lock() = SnapshotReport { saved_at, error: None };
-                interval.saturating_sub(age(saved_at).unwrap_or_default())
+                interval.saturating_sub(age(saved_at).unwrap_or_default()).min(RETRY_DELAY)
             }
             Err(error) => {
                 fail(error.to_string());
@@ -64,21 +65,29 @@ fn age(seconds: u64) -> Option<Duration> {
 }
 
 /// Returns the Unix time of the newest backup, after saving one if that is due.
-async fn save_if_due(handle: &Handle, config: &Config, directory: &Path) -> io::Result<u64> {
-    // Without a leader, copies of an outdated state would replace the earlier backups.
+async fn save_if_due(
+    handle: &Handle,
+    config: &Config,
+    directory: &Path,
+    verified: &Arc<Mutex<Option<FileVersion>>>,
+) -> io::Result<u64> {
+    // An outdated state would pass for the newest backup, and replace the earlier ones.
     let prefix = loop {
-        if handle.leadership() != Leadership::Unknown
-            && let Ok(view) = handle.view(Consistency::Stale).await
-            && let Some(cluster) = view.state.cluster_id()
+        if handle.node().catch_up().await.is_ok()
+            && let (Some(cluster), incarnation) = handle.node().read(|replica| {
+                let state = replica.state();
+                (state.cluster_id().filter(|_| !state.is_restored()).cloned(), state.incarnation())
+            })
         {
-            break format!("{cluster}-{}-master{}-", view.state.incarnation().0, config.id.0);
+            break format!("{cluster}-{}-master{}-", incarnation.0, config.id.0);
         }
         sleep(LEADER_POLL_INTERVAL).await;
     };
-    let series = Series { directory: directory.to_owned(), prefix };
-    let (times, series) = spawn_blocking(move || (series.times(), series)).await?;
+    let (series, verified) = (Series { directory: directory.to_owned(), prefix }, verified.clone());
+    let (newest, series) =
+        spawn_blocking(move || (series.newest(&mut verified.lock()), series)).await?;
     let is_recent = |it: &u64| age(*it).is_some_and(|it| it < config.snapshots.snapshot_interval);
-    if let Some(newest) = times?.pop().filter(is_recent) {
+    if let Some(newest) = newest?.filter(is_recent) {
         return Ok(newest);
     }
     let export = handle.export().await.map_err(io::Error::other)?;
@@ -90,6 +99,9 @@ async fn save_if_due(handle: &Handle, config: &Config, directory: &Path) -> io::
     })
     .await?
 }
+
+/// The path, length and modification time of a file.
+type FileVersion = (PathBuf, u64, SystemTime);
 
 /// The backups of one master in one incarnation of a cluster. Other files are never deleted, so a
 /// new or restored cluster keeps the backups of its predecessor.
@@ -114,6 +126,23 @@ impl Series {
         }
         times.sort_unstable();
         Ok(times)
+    }
+
+    /// Returns the time of the newest backup, if it verifies. An unchanged file is read only once.
+    fn newest(&self, verified: &mut Option<FileVersion>) -> io::Result<Option<u64>> {
+        let Some(time) = self.times()?.pop() else { return Ok(None) };
+        let path = self.path(time);
+        let mut verify = || {
+            let metadata = path.metadata()?;
+            let version = Some((path.clone(), metadata.len(), metadata.modified()?));
+            if *verified != version {
+                Archive::read(BufReader::new(File::open(&path)?)).map_err(io::Error::other)?;
+                *verified = version;
+            }
+            io::Result::Ok(time)
+        };
+        let warn = |error: &io::Error| tracing::warn!(%error, ?path, "a backup does not verify");
+        Ok(verify().inspect_err(warn).ok())
     }
 
     /// Adds a backup, and only then deletes the oldest ones.
@@ -144,6 +173,7 @@ mod tests {
         }
         series.save(vec![Bytes::from("damaged")], 11, 1).unwrap_err();
         assert_eq!(series.times().unwrap(), [9, 10]);
+        assert_eq!(series.newest(&mut None).unwrap(), None);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3);
     }
 }

@@ -145,6 +145,9 @@ pub struct Alarm {
     pub index: LogIndex,
     /// Description of the problem.
     pub text: Message,
+    /// Its cluster time, from `level::ROLLBACKS` on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
 }
 
 /// An immutable view of the state. It is cheap to take, because it shares all data with the state.
@@ -259,7 +262,7 @@ impl State {
             CommandKind::AnnounceLeader { master_id, advertise, term } => {
                 Ok(self.announce_leader(now, *master_id, advertise, *term))
             }
-            CommandKind::RegisterAgent(registration) => self.register_agent(now, registration),
+            CommandKind::RegisterAgent(registration) => self.check_and_register(now, registration),
             CommandKind::Operate { agent_id, operation_id, operation } => {
                 let principal = command.principal.as_ref();
                 self.operate(now, principal, agent_id, operation_id, operation)
@@ -422,7 +425,8 @@ impl State {
     }
 
     fn raise_alarm(&mut self, index: LogIndex, text: impl Into<Message>) -> Vec<Effect> {
-        self.alarms.push_back(Alarm { index, text: text.into().at_level(self.level) });
+        let at = (self.level >= level::ROLLBACKS).then_some(self.clock);
+        self.alarms.push_back(Alarm { index, text: text.into().at_level(self.level), at });
         if self.alarms.len() > limits::ALARMS_MAX {
             self.alarms.pop_front();
         }

@@ -26,7 +26,7 @@ replicated: true
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_client_removes_a_key_that_it_does_not_know() {
+async fn old_clients_need_consent_to_remove_keys_that_guard_data() {
     let key = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&key, master::keyring::generate()).unwrap();
     let cluster = Cluster::start(1, 1, &["--secrets-key", key.path().to_str().unwrap()]).await;
@@ -73,4 +73,10 @@ async fn no_client_removes_a_key_that_it_does_not_know() {
         post(path, body, 200).await;
         assert_eq!(stored().await["members"], Value::Null, "{body}");
     }
+
+    post(PATH, &format!("{PLAIN}ready: {{command: 'true'}}\nmin_ready: 5s\n"), 200).await;
+    let mut edited = stored().await;
+    edited.as_object_mut().unwrap().remove("min_ready").unwrap();
+    post(PATH, &edited.to_string(), 200).await;
+    assert_eq!(stored().await, edited);
 }

@@ -130,6 +130,8 @@ pub(super) fn registration() -> Registration {
         boot_counter: 3,
         copies: Vec::new(),
         process_nonce: None,
+        seen_version: None,
+        ahead_of: None,
         transfer_scheme: None,
         features: Default::default(),
         imported: None,

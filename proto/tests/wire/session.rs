@@ -61,6 +61,7 @@ fn master_messages() -> Vec<MasterMessage> {
             end_tasks: false,
             retry_after: Some(Duration::from_millis(2_500)),
         },
+        MasterMessage::Position { term: fence().term, version: 9 },
         MasterMessage::Unregistered,
         MasterMessage::Adopt { applied_seq: Seq(7), digest: u128::MAX - 1 },
     ]

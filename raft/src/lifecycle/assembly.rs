@@ -40,7 +40,8 @@ use crate::membership::removal::RemovalWatcher;
 use crate::membership::{JointConfigFinisher, removal, routes};
 use crate::network::{self, Dialer, Handshake, Mailbox, PeerService, Trials};
 use crate::node::{Inner, Node};
-use crate::offline::{recover, restore};
+use crate::offline::directory::WorkDir;
+use crate::offline::recover;
 use crate::snapshot::download::SnapshotDownload;
 use crate::snapshot::store::SnapshotStore;
 
@@ -88,7 +89,7 @@ impl<M: Machine> Node<M> {
         config: NodeConfig,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        restore::check(environment.disk.as_ref(), &config.work_dir)?;
+        WorkDir(&config.work_dir).check(environment.disk.as_ref())?;
         let files = Files::in_dir(&config.work_dir);
         files.prepare(&environment, &config.work_dir)?;
         recover::check(environment.disk.as_ref(), &config.work_dir)?;
@@ -211,7 +212,7 @@ impl<M: Machine> Node<M> {
         let watcher = LeadershipWatcher { leader_contact, timeout, publisher, closing: stop };
         let failover = Arc::new(parts.failover(&config, environment, &shared));
         let fatal = environment.fatal.clone();
-        let serving = parts.server(&config, &shared, failover.clone(), fatal, closing.clone());
+        let serving = parts.server(&config, &shared, &failover, &barrier, fatal, &closing);
         let (checker, repair) = parts.divergence_tasks(&config, &leadership);
         let removal_watcher = parts.removal_watcher(&config, environment, &leadership);
         let (registry, backoff) = (parts.registry(), parts.backoff(&config));
@@ -488,11 +489,14 @@ impl<M: Machine> Parts<M> {
         &mut self,
         config: &NodeConfig,
         shared: &Shared,
-        failover: Arc<Failover<M>>,
+        failover: &Arc<Failover<M>>,
+        barrier: &ReadBarrier,
         fatal: Arc<dyn FatalHook>,
-        closing: CancellationToken,
+        closing: &CancellationToken,
     ) -> impl Future<Output = ()> + Send + use<M> {
+        let (failover, closing) = (failover.clone(), closing.clone());
         let service = PeerService {
+            barrier: barrier.clone(),
             mailbox: shared.mailbox.clone(),
             raft: self.raft.clone(),
             handshake: self.handshake.clone(),

@@ -27,6 +27,7 @@ use crate::adapter::codec;
 use crate::adapter::codec::{DecodeError, check_version};
 use crate::adapter::env::{FatalHook, Listener};
 use crate::adapter::types::{LogId, Raft, Types};
+use crate::apply::reads::ReadBarrier;
 use crate::error::FatalError;
 use crate::health::divergence;
 use crate::health::divergence::{ReplicaDigests, digests_from_wire, digests_to_wire};
@@ -49,6 +50,7 @@ pub(crate) struct PeerService<M: Machine> {
     pub(crate) members: Arc<Members>,
     pub(crate) trials: Arc<Trials<M>>,
     pub(crate) mailbox: Arc<Mailbox>,
+    pub(crate) barrier: ReadBarrier,
     pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) download: Arc<SnapshotDownload>,
@@ -313,6 +315,15 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.check_caller(&request)?;
         self.mailbox.put(request.into_inner())?;
         Ok(self.respond(wire::Empty {}))
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<wire::Empty>,
+    ) -> Result<Response<wire::ReadIndexResponse>, Status> {
+        self.check_caller(&request)?;
+        let index = self.barrier.wait().await.map_err(|it| Status::unavailable(it.to_string()))?;
+        Ok(self.respond(wire::ReadIndexResponse { index: index.0 }))
     }
 
     async fn member_call(

@@ -3,9 +3,11 @@
 //! start does, but changes no entry.
 //!
 //! - `salvage.rs`: reads a corrupt log up to the damage
+//! - `directory.rs`: sets old files aside
 //! - `recover.rs`: turns the directory into a one-node cluster after a lost majority
 //! - `restore.rs`: creates a work directory from a backup
 
+pub(crate) mod directory;
 pub(crate) mod recover;
 pub(crate) mod restore;
 pub(crate) mod salvage;
@@ -127,6 +129,7 @@ impl<M: Machine> Offline<M> {
     /// See [`StartError`]. Returns `InUse` while a master runs in the directory.
     pub async fn open(work_dir: &Path) -> Result<Self, StartError> {
         let (environment, files) = (Environment::os(), Files::in_dir(work_dir));
+        directory::WorkDir(work_dir).check(environment.disk.as_ref())?;
         if !is_initialised(work_dir) {
             return Err(StartError::Empty { dir: work_dir.to_owned() });
         }

@@ -3,7 +3,6 @@
 //! elect a leader as after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +11,7 @@ use proto::holdfast::raft as wire;
 use resources::types::id::MasterId;
 use sha2::{Digest as _, Sha256};
 
-use crate::adapter::env::{Disk, Environment};
+use crate::adapter::env::Environment;
 use crate::adapter::runtime;
 use crate::adapter::types::{Membership, Peer, StoredMembership, Vote};
 use crate::config::Limits;
@@ -21,6 +20,7 @@ use crate::lifecycle::bootstrap::Files;
 use crate::log::rows::IDENTITY_VERSION;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
+use crate::offline::directory::WorkDir;
 use crate::snapshot::archive::Archive;
 use crate::snapshot::store::{AppliedPosition, Checksum, SnapshotStore};
 
@@ -31,14 +31,13 @@ pub struct RestoreTarget {
     pub id: MasterId,
     /// All masters of the new cluster, including this one, with their peer addresses.
     pub peers: BTreeMap<MasterId, String>,
-    /// An empty or missing directory.
+    /// A directory without a master's data. It may be missing.
     pub work_dir: PathBuf,
     /// The cluster id to store, if any.
     pub cluster_id: Option<String>,
 }
 
-/// Writes the work directory under a temporary name and renames it, so that an interrupted restore
-/// leaves no usable directory, and the master refuses to start.
+/// Writes a master's files. Until that is done, no master starts on the directory.
 ///
 /// # Errors
 /// See [`StartError`].
@@ -46,63 +45,22 @@ pub async fn restore<M: Machine>(
     archive: &Archive,
     target: RestoreTarget,
 ) -> Result<(), StartError> {
-    let work_dir = target.work_dir.clone();
-    let io = |source| StartError::Io { path: work_dir.clone(), source };
-    if is_non_empty(&work_dir).map_err(io)? {
-        return Err(StartError::AlreadyInitialised { dir: work_dir });
+    if !target.peers.contains_key(&target.id) {
+        let peers: Vec<String> = target.peers.iter().map(|(id, at)| format!("{id}={at}")).collect();
+        return Err(StartError::NotAMember { id: target.id, peers: peers.join(",") });
     }
-    let unfinished = unfinished_path(&work_dir);
-    clear(&unfinished).map_err(io)?;
-    write::<M>(archive, RestoreTarget { work_dir: unfinished.clone(), ..target }).await?;
-    durable::rename(&unfinished, &work_dir).map_err(io)
-}
-
-fn unfinished_path(work_dir: &Path) -> PathBuf {
-    // Collecting the components drops a trailing slash.
-    let mut path = work_dir.components().collect::<PathBuf>().into_os_string();
-    path.push(".restoring");
-    path.into()
-}
-
-/// Removes the files of an earlier attempt. Their directory stays, because `check` looks for it.
-fn clear(unfinished: &Path) -> io::Result<()> {
-    if unfinished.is_symlink() {
-        return fs::remove_file(unfinished);
+    let dir = target.work_dir.clone();
+    if WorkDir(&dir).has_data()? {
+        return Err(StartError::AlreadyInitialised { dir });
     }
-    match fs::read_dir(unfinished) {
-        Ok(mut entries) => entries.try_for_each(|entry| fs::remove_file(entry?.path())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
-/// Fails if an interrupted restore would make the master start empty. A directory with a log was
-/// put back on purpose, and is used.
-pub(crate) fn check(disk: &dyn Disk, work_dir: &Path) -> Result<(), StartError> {
-    let (unfinished, path) = (unfinished_path(work_dir), Files::in_dir(work_dir).log);
-    if disk.is_dir(&unfinished)
-        && !disk.has_content(&path).map_err(|source| StartError::Io { path, source })?
-    {
-        return Err(StartError::RestoreInterrupted { unfinished });
-    }
-    Ok(())
-}
-
-fn is_non_empty(dir: &Path) -> io::Result<bool> {
-    match fs::read_dir(dir) {
-        Ok(mut entries) => Ok(entries.next().is_some()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(error),
-    }
+    WorkDir(&dir).set_aside()?;
+    write::<M>(archive, target).await?;
+    WorkDir(&dir).unblock()
 }
 
 async fn write<M: Machine>(archive: &Archive, target: RestoreTarget) -> Result<(), StartError> {
     let environment = Environment::os();
     let RestoreTarget { id, peers, work_dir, cluster_id } = target;
-    if !peers.contains_key(&id) {
-        let peers: Vec<String> = peers.iter().map(|(id, at)| format!("{id}={at}")).collect();
-        return Err(StartError::NotAMember { id, peers: peers.join(",") });
-    }
     let files = Files::in_dir(&work_dir);
     files.prepare(&environment, &work_dir)?;
     let position = AppliedPosition {

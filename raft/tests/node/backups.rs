@@ -48,16 +48,15 @@ async fn cluster_is_restored_into_three_empty_directories() {
         raft::restore::<Register>(&archive, target.clone()).await.unwrap();
         let again = raft::restore::<Register>(&archive, target).await;
         assert!(matches!(again, Err(StartError::AlreadyInitialised { .. })), "{again:?}");
-        // It does not stop a master that has data.
-        fs::create_dir(&unfinished).unwrap();
         new.start_node(id).await;
     }
     let (node, _) = new.leader().await;
     assert!(node.status().term > archive.term(), "{:?}", node.status());
     assert_eq!(node.read(|register| register.len()), 20, "later writes are not in the backup");
-    node.propose(put(100, 1)).await.unwrap();
     new.converge().await;
+    node.propose(put(100, 1)).await.unwrap();
     for node in new.nodes.values() {
+        node.catch_up().await.unwrap();
         assert_eq!(node.read(|register| register.len()), 21);
     }
     // The restored cluster survives a full restart.

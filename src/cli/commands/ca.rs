@@ -192,6 +192,7 @@ fn report(
         next.extend(skipped.iter().map(|id| {
             format!("On agent {id}: remove /etc/holdfast/agent/ca.pem, and join with a new token.")
         }));
+        next.push("Save the new keys: holdfast snapshot keys cluster.keys".to_owned());
         next.push("Copy no more files from the directory of `holdfast init`.".to_owned());
         "the cluster uses only the new authorities"
     } else {

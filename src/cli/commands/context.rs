@@ -6,15 +6,16 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use clap::{ArgMatches, FromArgMatches as _, Subcommand};
+use clap::{ArgMatches, Subcommand};
 use durable::Draft;
 use serde_json::{Map, Value, json};
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 
 use super::init::prometheus::Export;
-use crate::cli::client::context::{self, CONTEXTS, CURRENT, FLAGS, File, usage};
+use crate::cli::client::Client;
+use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File, usage};
 use crate::cli::client::learned;
-use crate::cli::client::target::{Target, id, is_on_command_line};
+use crate::cli::client::target::{id, is_on_command_line};
 use crate::cli::listing::Listing;
 use crate::cli::output::{Output, print, print_data, print_line, table, text};
 use crate::exit::Failure;
@@ -73,7 +74,12 @@ pub(crate) enum Command {
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Result<(), Failure> {
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+    matches: &ArgMatches,
+) -> Result<(), Failure> {
     let file = File::read().map_err(usage)?;
     match command {
         Command::List => list(&file)?.print(output),
@@ -103,7 +109,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             let selected = matches.get_one::<String>("context").filter(|it| !it.is_empty());
             update(&file, name_or_current(&file, name.as_ref().or(selected))?, matches)
         }
-        Command::Prometheus(export) => export_with_context(&export, output, matches),
+        Command::Prometheus(export) => export.run(client, output).await,
         Command::Import { path } => save(&file, read_contexts(&path, &file)?),
         Command::Remove { name } => {
             file.context(&name, "context remove").map_err(usage)?;
@@ -123,29 +129,6 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             print_line(&format!("{}: removed {name}", file.path.display()))
         }
     }
-}
-
-/// Runs the only subcommand that calls the cluster. The others must work with an invalid context,
-/// so `matches` lacks the context's flags.
-fn export_with_context(
-    export: &Export,
-    output: Output,
-    matches: &ArgMatches,
-) -> Result<(), Failure> {
-    let invalid = |error: clap::Error| Failure::Usage(error.to_string());
-    let (mut arguments, _, name) = context::flags(matches)?;
-    arguments.extend(std::env::args().skip(1));
-    let command = crate::cli::definition().no_binary_name(true);
-    let matches = command.try_get_matches_from(arguments).map_err(invalid)?;
-    let mut target = Target::from_arg_matches(&matches).map_err(invalid)?;
-    target.active_context = name;
-    let run = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::Refused(error.to_string()))?;
-        runtime.block_on(async { export.run(&mut target.client(&matches)?.0, output).await })
-    };
-    let result = std::thread::scope(|scope| scope.spawn(run).join());
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn name_or_current<'a>(file: &'a File, name: Option<&'a String>) -> Result<&'a str, Failure> {

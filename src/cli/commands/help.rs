@@ -20,7 +20,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Set up a cluster", &["dev", "init", "token", "join", "ca", "import"]),
     (
         "Run masters and agents",
-        &["master", "server", "agent", "settings", "maintenance", "stop-tasks"],
+        &["master", "server", "agent", "settings", "upgrade", "maintenance", "stop-tasks"],
     ),
     ("Back up and recover the masters", &["snapshot", "restore", "recover"]),
     ("Test a cluster", &["drill", "bench"]),

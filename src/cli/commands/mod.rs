@@ -42,5 +42,6 @@ pub(super) mod task;
 pub(super) mod team;
 pub(super) mod token;
 pub(super) mod top;
+pub(super) mod upgrade;
 pub(super) mod volume;
 pub(super) mod weight;

@@ -2,30 +2,30 @@
 //! works offline.
 
 use std::collections::BTreeSet;
-use std::net::{TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::Args;
+use master::offline::guards::is_listening;
 use master::offline::recovery::{Report, Survivor};
 use resources::types::id::LogIndex;
 use serde_json::json;
 
+use super::snapshot::restore::{NEXT, fix_owner, read_config};
 use crate::cli::mutation::confirm;
 use crate::cli::output::human::count;
 use crate::cli::output::{Output, escape, print, print_data};
 use crate::exit::{self, Failure};
 
-/// Connect timeout when checking that the other members are down.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// Flags of `recover`.
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// Work directory of the surviving master; if several survive, the one whose last log entry has
+    /// Config file of the surviving master; if several survive, the one whose last log entry has
     /// the highest term, then the highest index (see --dry-run)
-    #[arg(long, value_name = "DIR")]
-    work_dir: PathBuf,
+    #[arg(long, value_name = "FILE", conflicts_with = "work_dir")]
+    config: Option<PathBuf>,
+    /// Its work directory, instead of --config
+    #[arg(long, value_name = "DIR", required_unless_present = "config")]
+    work_dir: Option<PathBuf>,
     /// Skip the commands of this log entry because they cannot be applied; a last resort
     #[arg(long, value_name = "INDEX")]
     skip_entry: Vec<u64>,
@@ -45,11 +45,13 @@ pub(crate) struct Recover {
 
 /// Runs the command.
 pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure> {
+    let configured = recover.config.as_deref().map(read_config).transpose()?.map(|it| it.work_dir);
+    let work_dir = configured.or_else(|| recover.work_dir.clone()).expect("clap requires one");
     let skip: BTreeSet<LogIndex> = recover.skip_entry.iter().copied().map(LogIndex).collect();
     let survivor = if recover.cut_journal {
-        Survivor::open_truncated(&recover.work_dir, &skip).await
+        Survivor::open_truncated(&work_dir, &skip).await
     } else {
-        Survivor::open(&recover.work_dir, &skip).await
+        Survivor::open(&work_dir, &skip).await
     };
     let survivor = survivor.map_err(refused)?;
     let report = survivor.report().clone();
@@ -63,12 +65,16 @@ pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure>
     if recover.dry_run {
         survivor.close().await.map_err(refused)?;
     } else {
-        survivor.recover(&recover.work_dir).await.map_err(refused)?;
+        survivor.recover(&work_dir).await.map_err(refused)?;
+        fix_owner(&work_dir, recover.config.as_deref())?;
     }
     match (output.is_data(), recover.dry_run) {
         (true, is_dry) => print_data(output, &json!({"recovered": !is_dry, "report": report})),
         (false, true) => print("nothing was changed\n"),
-        (false, false) => print(&next_steps(&report, &recover)),
+        (false, false) => print(&format!(
+            "recovered; the report is in {}/recovery.json\n{NEXT}",
+            work_dir.display()
+        )),
     }
 }
 
@@ -93,11 +99,6 @@ fn check_preconditions(recover: &Recover, report: &Report) -> Result<(), Failure
         return Ok(());
     }
     confirm(&format!("Make master {} the only member of its cluster?", report.id))
-}
-
-fn is_listening(address: &str) -> bool {
-    let addresses = address.to_socket_addrs().into_iter().flatten();
-    addresses.into_iter().any(|addr| TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT).is_ok())
 }
 
 fn text(report: &Report) -> String {
@@ -129,14 +130,4 @@ fn text(report: &Report) -> String {
         text = format!("{text}may be lost: {}\n", escape::line(lost));
     }
     text
-}
-
-fn next_steps(report: &Report, recover: &Recover) -> String {
-    let dir = recover.work_dir.display();
-    format!(
-        "recovered; the report is in {dir}/recovery.json\n\
-         start master {id} as before, without --peers, then add others: master --join\n\
-         deletions and some starts wait for you: holdfast restore status\n",
-        id = report.id
-    )
 }

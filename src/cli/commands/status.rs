@@ -8,6 +8,7 @@ use schema::{DrillResults, Fitness, FitnessState, Server, routes};
 use serde_json::json;
 
 use super::drill::results;
+use super::upgrade::Upgrade;
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
 use crate::cli::output::human::count;
@@ -18,7 +19,7 @@ use crate::cli::watch::Watch;
 use crate::exit::Failure;
 
 /// A master's address, and its status or the error of the query.
-type ServerStatus = (String, Result<Raw<Server>, String>);
+pub(super) type ServerStatus = (String, Result<Raw<Server>, String>);
 
 /// Runs the command.
 pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> Result<(), Failure> {
@@ -63,7 +64,7 @@ fn is_leaderless(servers: &[ServerStatus]) -> bool {
     responses(servers).next().is_some() && responses(servers).all(|server| server.leader.is_none())
 }
 
-fn responses(servers: &[ServerStatus]) -> impl Iterator<Item = &Raw<Server>> {
+pub(super) fn responses(servers: &[ServerStatus]) -> impl Iterator<Item = &Raw<Server>> {
     servers.iter().filter_map(|(_, status)| status.as_ref().ok())
 }
 
@@ -79,14 +80,17 @@ fn text(
     let reserved = all.iter().flat_map(|it| &it.reserved_resources_full);
     let roles = reserved.clone().map(|(role, _)| role).collect::<BTreeSet<_>>().len();
     let volumes = resource::count_volumes(reserved.flat_map(|(_, resources)| resources));
+    let upgrade = Upgrade::of(servers);
     if output.is_data() {
         let counts = json!({"total": total, "active": active, "roles": roles, "volumes": volumes});
         let drills = drills.map(|it| {
             json!({"last_passed": it.last_passed, "failing": it.failing, "overdue": it.overdue})
         });
-        return output
-            .data(&json!({"servers": list(servers).json, "agents": agents.map(|_| counts),
-            "failures_tolerated": fitness.failures_tolerated, "drills": drills}));
+        return output.data(
+            &json!({"servers": list(servers).json, "agents": agents.map(|_| counts),
+            "failures_tolerated": fitness.failures_tolerated, "drills": drills,
+            "upgrade": upgrade.map(Upgrade::json)}),
+        );
     }
     let masters = list(servers).text(output, Screen::of_output())?;
     let counts = format!(
@@ -95,8 +99,9 @@ fn text(
         count(roles, "role"),
         count(volumes, "volume")
     );
-    let drills = drills.map(results::summary).unwrap_or_default();
-    Ok(if agents.is_some() { masters + &counts + &tolerance(fitness) + &drills } else { masters })
+    let mut notes = drills.map(results::summary).unwrap_or_default();
+    notes.extend(upgrade.filter(|it| !it.is_finished()).map(Upgrade::summary));
+    Ok(if agents.is_some() { masters + &counts + &tolerance(fitness) + &notes } else { masters })
 }
 
 /// The masters alone: `holdfast server status`.

@@ -44,6 +44,19 @@ impl DevCluster {
         .unwrap()
     }
 
+    /// Returns the first changes of volumes since the cluster was formed, as `+id` or `-id`.
+    async fn volume_events(&self, count: usize) -> Vec<String> {
+        let api = client::Client::new([self.leader_address().await.as_str()], None, None).unwrap();
+        let (mut watch, mut changes) = (api.watch(Some("0")).await.unwrap(), Vec::new());
+        while changes.len() < count {
+            let event = tokio::time::timeout(DEADLINE, watch.next()).await.unwrap().unwrap();
+            let is_added = json!(event.added)[0]["disk"]["persistence"].is_object();
+            let sign = if is_added { '+' } else { '-' };
+            changes.extend(event.volumes.iter().map(|id| format!("{sign}{id}")));
+        }
+        changes
+    }
+
     async fn create(&self, id: &str, status: u16, part: &str) {
         let call = operator_call(&self.agent_id(0).await, "CREATE_VOLUMES", &[volume(id, 64.0)]);
         self.post(CHECKPOINTED, &[], &call).await.expect(id, status, part);
@@ -109,6 +122,7 @@ async fn restored_disk_is_accepted_and_works_again() {
     assert_success(&dev.reconcile(&["--accept", "--yes"]));
     dev.create("v2", 202, "").await;
     assert!(stdout_of(&dev.reconcile(&[])).contains("nothing differs"));
+    assert_eq!(dev.volume_events(3).await, ["+v1", "-v1", "+v2"]);
     let again = dev.reconcile(&["--accept", "--yes"]);
     assert!(stderr_of(&again).contains("already match the log"), "{again:?}");
     let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
@@ -142,6 +156,7 @@ async fn missing_volume_is_recreated_on_request() {
     .await
     .unwrap();
     assert!(dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1/precious").exists());
+    assert_eq!(dev.volume_events(3).await, ["+v1", "-v1", "+v1"]);
     // The agent accepts new orders, also after a restart.
     dev.kill_agent().await;
     assert_success(&dev.resume());

@@ -56,8 +56,7 @@ async fn truncated_journal_stops_the_master_until_it_is_recovered() {
     dev.cluster.start(FIRST_MASTER).unwrap();
     let (code, printed) = wait_for_exit(&mut dev, FIRST_MASTER).await;
     assert_eq!(code, 1, "{printed}");
-    for part in ["raft-log-0.journal is corrupt: it is truncated", "init replace", "--cut-journal"]
-    {
+    for part in ["raft-log-0.journal is corrupt: it is truncated", "hosts.md", "--cut-journal"] {
         assert!(printed.contains(part), "{printed}");
     }
     assert_eq!((files(&dir), fs::read(&journal).unwrap()), (before, truncated.to_vec()));

@@ -85,7 +85,8 @@ async fn a_hung_or_failed_disk_ends_readiness_and_is_reported() {
 
     for (kind, cause, repair) in [
         ("hung", "fsfreeze -f", "fsfreeze -u"),
-        ("failed", "mount -o remount,ro", "mount -o remount,rw"),
+        // As after an error, the file system becomes read-only and the agent's mount does not.
+        ("failed", "unshare --mount mount -o remount,ro", "mount -o remount,rw"),
     ] {
         // The kernel refuses the remount while the agent's own write is under way.
         let cause = format!("timeout 60 sh -c 'until {cause} {disk}; do :; done'");

@@ -9,6 +9,7 @@
 //! - `degraded.rs`: the liveness mode, in which the faults of a minority last
 //! - `power.rs`: power cuts, kills and restarts
 //! - `restored.rs`: agents that start with an old disk copy
+//! - `rollback.rs`: masters that all start with old disk copies
 //! - `members.rs`: replacement of a master
 //! - `routine.rs`: the loop of routine operations, and restores of the masters
 
@@ -20,6 +21,7 @@ mod liveness;
 mod members;
 mod power;
 mod restored;
+pub(crate) mod rollback;
 mod routine;
 mod triggered_faults;
 
@@ -139,7 +141,7 @@ impl World {
             let client =
                 RoutineOperator::new(random.random(), parameters, shared.clone(), running.clone());
             sim.client(operator::MACHINE, client.run());
-        } else {
+        } else if !profile.has_rollback {
             clients(&mut sim, &mut random, size, &shared, &running);
         }
         Self {
@@ -179,6 +181,9 @@ impl World {
     /// Runs the fault phase, heals all faults, and checks that the cluster recovers.
     pub(crate) fn run(&mut self) -> Result<(), Violation> {
         self.form_cluster()?;
+        if self.profile.has_rollback {
+            return self.run_rollback().inspect_err(|_| self.trace_status());
+        }
         let result = if self.profile.routine.is_some() {
             self.run_routine()
         } else if self.profile.is_degraded {
@@ -447,7 +452,11 @@ fn agents(
 /// Builds the simulated clock and network for `seed`.
 fn simulator(seed: u64, profile: &FaultProfile) -> Sim<'static> {
     // Routine operations and stalls take hundreds of milliseconds, so longer steps suffice.
-    let step_ms = if profile.routine.is_some() || profile.is_degraded { 10 } else { 1 };
+    let step_ms = if profile.routine.is_some() || profile.is_degraded || profile.has_rollback {
+        10
+    } else {
+        1
+    };
     turmoil::Builder::new()
         .rng_seed(seed)
         .simulation_duration(Duration::from_secs(3_600))

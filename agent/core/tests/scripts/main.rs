@@ -45,6 +45,7 @@ impl Model {
         let durable = &mut self.durable;
         match row {
             Write::Fence(fence) => durable.fence = Some(fence),
+            Write::SeenVersion(fence, version) => durable.seen_version = Some((fence, version)),
             Write::AgentId(agent_id) => durable.agent_id = Some(agent_id),
             Write::Masters(masters) => durable.masters = masters,
             Write::Intents(orders) => durable.intents = orders,
@@ -255,6 +256,7 @@ fn message(text: &str) -> MasterMessage {
         }
         "ack" => MasterMessage::Acknowledge { upto: Seq(rest.parse().unwrap()) },
         "send-total" => MasterMessage::SendTotal,
+        "position" => MasterMessage::Position { term: Term(1), version: rest.parse().unwrap() },
         "ping" => MasterMessage::Ping,
         "masters" => MasterMessage::Masters(rest.split(',').map(str::to_owned).collect()),
         "unregistered" => MasterMessage::Unregistered,

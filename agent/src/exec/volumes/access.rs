@@ -63,6 +63,8 @@ pub(crate) fn grant_access(plan: &VolumePlan, recipient: Recipient<'_>) -> Resul
         }
     };
     match changed {
+        // On a read-only disk, the present owner and mode decide what the task may read.
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
         // A task of the agent's own user has the agent's access already. An agent without root,
         // or on NFS, may be unable to change more.
         Err(error) if user.uid != Owner::agent().uid => {

@@ -51,6 +51,7 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
         return Err(LoadError::Newer(version));
     }
     let mut durable = DurableState {
+        seen_version: optional("seen_version", row("seen_version")?)?,
         agent_id: optional("agent_id", row("agent_id")?)?,
         fence: optional("fence", row("fence")?)?,
         masters: optional("masters", row("masters")?)?.unwrap_or_default(),

@@ -15,6 +15,7 @@
 //! |---|---|---|
 //! | `meta` | `version`, `checkpoint_id`, `boot_counter`, `boot_id`, `info` | one each |
 //! | `meta` | `agent_id`, `fence`, `masters`, `applied`, `failed` | one each |
+//! | `meta` | `seen_version` | the last resource version from a leader, with its fence |
 //! | `meta` | `mesos` | the state that was imported from Mesos, if any |
 //! | `meta` | `stamped_boot` | the last start of a release that keeps `stamps` |
 //! | `meta` | `rebuilt` | the last order that a lost checkpoint may have had |

@@ -106,6 +106,7 @@ fn write_row(
     };
     match row {
         Write::Fence(fence) => put("fence", &encode(fence))?,
+        Write::SeenVersion(fence, version) => put("seen_version", &encode(&(fence, version)))?,
         Write::AgentId(agent_id) => put("agent_id", &encode(agent_id))?,
         Write::Masters(masters) => put("masters", &encode(masters))?,
         Write::Removals(removals) => put("removals", &encode(removals))?,

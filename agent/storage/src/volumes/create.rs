@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use agent_core::event::{CreateSource, Marker};
-use rustix::fs::{AtFlags, Mode};
+use rustix::fs::{AtFlags, Mode, StatVfsMountFlags};
 use rustix::io::Errno;
 use tracing::{info, warn};
 
@@ -120,6 +120,7 @@ impl Volumes {
             let (name, location) = (name_of(volume), self.locate(volume)?);
             let size_bytes = size_bytes(volume);
             let new_volume = NewVolume { seq, source, position, name, location, size_bytes };
+            new_volume.check_writable()?;
             let existing = match &new_volume.location {
                 VolumeLocation::Mount(root) => self.prepare_mount(&new_volume, root)?,
                 VolumeLocation::Directory { root, relative } => {
@@ -339,6 +340,16 @@ fn sync_parents<'a>(all: impl Iterator<Item = &'a NewVolume>) -> Result<(), Stri
 }
 
 impl NewVolume {
+    /// An existing directory needs no write but its stamp, whose failure is only logged.
+    fn check_writable(&self) -> Result<(), String> {
+        let found = self.location.open().and_then(rustix::fs::fstatvfs);
+        let is_read_only = found.is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY));
+        if is_read_only && self.source == CreateSource::Ordered {
+            return Err(self.failure()(Errno::ROFS));
+        }
+        Ok(())
+    }
+
     fn limit_failure(&self, reason: &str) -> String {
         format!("cannot make {}: {reason}", self.location.path().display())
     }

@@ -1,6 +1,4 @@
-//! Checks consensus, and the masters' disks, clocks and versions.
-
-use std::collections::BTreeSet;
+//! Checks consensus, and the masters' disks and clocks.
 
 use schema::{Action, Member, MemberRole, Step};
 
@@ -34,9 +32,21 @@ pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
     findings.extend(unexplained.filter_map(check_member));
     findings.extend(slowest_link(cluster));
     findings.extend(voters(&cluster.members));
+    findings.extend(no_backups(cluster));
     findings.extend(clocks(&cluster.masters));
-    findings.extend(versions(cluster));
     findings
+}
+
+/// A note, because the masters do not know of a timer that runs `snapshot save`.
+fn no_backups(cluster: &Survey) -> Option<Finding> {
+    let flags = || cluster.settings.values().map(|it| &it.values);
+    // A cluster without TLS is taken to be a trial, such as `holdfast dev`.
+    let is_deployed = flags().any(|it| it.get("tls-cert").is_some_and(|it| it == "set"));
+    let is_unset = flags().all(|it| it.get("snapshot-dir").is_some_and(|it| it == "unset"));
+    let advice = "unless a timer runs `holdfast snapshot save`, run `holdfast settings set \
+                  --master-flag snapshot-dir=DIR`, and restart the masters one at a time";
+    let message = "the masters have no recent backup, because none has --snapshot-dir";
+    (is_deployed && is_unset).then(|| note(message.to_owned(), advice))
 }
 
 fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
@@ -103,7 +113,9 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
         let start = "start a majority of the masters, and let them reach each other at their peer \
                      addresses";
         let recover = "only if a majority is permanently lost, stop all masters and continue from \
-                       the most current one with `holdfast recover --work-dir DIR --dry-run`";
+                       the most current one with `holdfast recover --config FILE --dry-run`; if \
+                       none has its data, use `holdfast snapshot restore`, as in \
+                       docs/backups/restoring.md";
         let steps = if cluster.masters.iter().all(|it| it.response.is_ok())
             && cluster.servers().any(|it| cluster.is_stalled(it.id))
         {
@@ -191,23 +203,6 @@ fn clocks(masters: &[Master]) -> Option<Finding> {
     })
 }
 
-fn versions(cluster: &Survey) -> Option<Finding> {
-    let versions: BTreeSet<String> =
-        cluster.servers().map(|server| server.version.clone()).collect();
-    if versions.len() > 1 {
-        let versions: Vec<String> = versions.into_iter().collect();
-        let message = format!("the masters run different versions: {}", versions.join(", "));
-        return Some(note(message, "finish the upgrade"));
-    }
-    let server = cluster.servers().find(|server| server.level != server.level_known)?;
-    let (level, known) = (&server.level, &server.level_known);
-    let message = format!("feature level {level} is active, but the masters support {known}");
-    Some(note(
-        message,
-        "the level rises once every master reports support: check for an offline master",
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -277,8 +272,6 @@ mod tests {
         check(Severity::Note, "this machine's clock", |cluster| {
             cluster.masters.iter_mut().for_each(|master| master.clock_ahead = Some(-5.0));
         });
-        check(Severity::Note, "0.1.0, 0.2.0", |cluster| with(cluster, "version", json!("0.2.0")));
-        check(Severity::Note, "feature level 3", |cluster| with(cluster, "level_known", json!(4)));
         let empty = Survey::default();
         assert!(all(&empty)[0].message.contains("there is no leader"));
     }

@@ -1,11 +1,13 @@
 //! The checks: pure functions from a survey to findings.
 //!
-//! - `masters.rs`: consensus, and the masters' disks, clocks and versions
+//! - `masters.rs`: consensus, and the masters' disks and clocks
+//! - `upgrades.rs`: an unfinished upgrade
 //! - `progress.rs`: stalled masters, and a leader that does not commit
 //! - `fitness.rs`: whether each master could lead
 //! - `certificates.rs`: the certificates of masters and agents
 //! - `secrets.rs`: the masters' keys for secrets
 //! - `settings.rs`: settings that differ between masters, or that hosts do not use yet
+//! - `alarms.rs`: the masters' alarms, unfinished restores, and masters that went back in time
 //! - `drills.rs`: failed and overdue drills
 //! - `agents.rs`: agents, their disks and their drains
 //! - `volumes.rs`: volumes, their resizes and their moves
@@ -15,6 +17,7 @@
 //! - `teams.rs`: the confinement of teams, and quota
 
 mod agents;
+mod alarms;
 pub(crate) mod backups;
 mod certificates;
 mod drills;
@@ -26,9 +29,10 @@ mod secrets;
 mod services;
 mod settings;
 mod teams;
+mod upgrades;
 mod volumes;
 
-use schema::{Action, RemedyTopic, Step};
+use schema::{Action, Step};
 
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::{ReadError, Survey};
@@ -41,6 +45,7 @@ const NAMED_MAX: usize = 5;
 pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     let mut findings = progress::all(survey);
     findings.extend(masters::all(survey));
+    findings.extend(upgrades::unfinished(survey));
     findings.extend(certificates::all(survey, now));
     findings.extend(fitness::all(survey));
     findings.extend(secrets::all(survey));
@@ -52,18 +57,10 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(survey.diagnostics.frameworks.iter().map(frameworks::finding));
     findings.extend(backups::all(survey, now));
     findings.extend(teams::all(survey));
-    findings.extend(survey.diagnostics.restore_open.then(|| unfinished_restore(survey)));
+    findings.extend(alarms::all(survey));
     findings.extend(survey.gaps.iter().map(gap));
     findings.sort_by_key(|finding| finding.severity);
     findings
-}
-
-fn unfinished_restore(survey: &Survey) -> Finding {
-    let message = "the restore of the masters is not finished, so deletions and some starts wait";
-    let steps = survey.steps(RemedyTopic::Restore, &[""]);
-    let steps = steps.unwrap_or_else(|| Action::RestoreStatus.step("see what waits").into());
-    let (kind, message) = (Kind::RestoreUnfinished, message.to_owned());
-    Finding::new(Severity::Warning, kind, Subject::Masters, message, steps)
 }
 
 /// Returns a step that has no exact command.

@@ -127,6 +127,8 @@ impl Features {
     pub const MEMBERS: Self = Self(1 << 4);
     /// The agent probes the targets of backups, and changes their passwords.
     pub const BACKUP_PROBES: Self = Self(1 << 5);
+    /// The agent stores its resource version, and reports it when it registers.
+    pub const POSITIONS: Self = Self(1 << 6);
     /// The features that every agent of this release has.
     pub const BUILT_IN: Self =
         Self::TASK_EXTRAS.with(Self::BACKUPS).with(Self::MEMBERS).with(Self::BACKUP_PROBES);

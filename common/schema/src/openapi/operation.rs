@@ -20,7 +20,7 @@ const ERRORS: [(u16, &str, &str); 17] = [
     (404, "NotFound", "The object does not exist, or the caller may not view it."),
     (406, "NotAcceptable", "`Accept` allows no supported media type."),
     (409, "Conflict", "The call conflicts with the state of the cluster."),
-    (410, "CursorExpired", "The events after the cursor are not retained."),
+    (410, "CursorExpired", "The cursor is too old, or from before a restore."),
     (412, "VersionMismatch", "The agent has another `resource_version`."),
     (413, "TooLarge", "The request exceeds a limit."),
     (415, "UnsupportedMediaType", "The `Content-Type` is not supported."),
@@ -183,15 +183,14 @@ impl Builder {
         let key = json!({"type": "string", "minLength": 1, "maxLength": 128});
         let builder = self
             .parameter("header", "Idempotency-Key", key, "Executes the call at most once.")
+            .query::<bool>("dry_run", "Authorizes and checks the call without executing it.")
             .errors(&[409, 413, 422, 429, 504, 507]);
         // No generated type can hold both a list and an object.
         if builder.results.iter().any(|it| it["type"] == "array") {
-            let text = format!("The undeclared parameter `dry_run` returns a `{}`.", P::name());
+            let text = format!("With `dry_run`, the body is a `{}` instead of a list.", P::name());
             return builder.describe(&text);
         }
-        builder
-            .query::<bool>("dry_run", "Authorizes and checks the call without executing it.")
-            .returns(Self::register::<P>, "With `dry_run`, the predicted outcome.")
+        builder.returns(Self::register::<P>, "With `dry_run`, the predicted outcome.")
     }
 
     /// Marks a call that responds with 202, because its work continues after the commit.

@@ -109,6 +109,10 @@ routes! {
         /// Transfer leadership
         TransferLeader: POST "/api/v1/servers/transfer-leader", ReadWrite, Leader,
             transfer_leader(body: TransferLeader) -> Vec<Member> | DryRun.changes_members();
+        /// Finish an upgrade by raising the feature level
+        FinishUpgrade: POST "/api/v1/upgrade/finish", ReadWrite, Leader,
+            finish_upgrade(body: FinishUpgrade) -> FinishedUpgrade | DryRun
+            .describe("Keys are ignored. A repeat changes nothing.");
         /// Read the running live drill
         GetDrill: GET "/api/v1/drill", ReadWrite, LeaderOrStale, get_drill() -> DrillStatus;
         /// Start, renew or end a live drill, or inject one of its faults
@@ -178,6 +182,9 @@ routes! {
         /// Exchange a token for a master's files
         JoinMaster: POST "/api/v1/join/master", Open, Leader,
             join_master(body: JoinRequest) -> MasterFiles.errors(&[409, 504]);
+        /// Read the keys and files that a restore on new machines needs
+        ExportKeys: POST "/api/v1/snapshot/keys", ReadWrite, Leader,
+            export_keys() -> MasterFiles.errors(&[504]);
         /// Take a joined master's next step towards voting
         AdvanceJoin: POST "/api/v1/join/member", Open, Leader,
             advance_join(body: AddMember) -> JoinProgress

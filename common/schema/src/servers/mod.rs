@@ -3,10 +3,12 @@
 //! - `authorities.rs`: joining masters, and certificate authorities
 //! - `drills.rs`: live drills
 //! - `fitness.rs`: whether each master could lead
+//! - `upgrade.rs`: the end of an upgrade
 
 mod authorities;
 mod drills;
 mod fitness;
+mod upgrade;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -14,6 +16,7 @@ use utoipa::ToSchema;
 pub use self::authorities::*;
 pub use self::drills::*;
 pub use self::fitness::*;
+pub use self::upgrade::*;
 
 /// One master's own status.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -63,7 +66,7 @@ pub struct Server {
     pub divergences: u64,
     /// The version of Holdfast.
     pub version: String,
-    /// The active feature level. It rises once all masters support a higher one.
+    /// The active feature level. It rises when an upgrade is finished.
     pub level: u32,
     /// The highest feature level that this build supports.
     pub level_known: u32,

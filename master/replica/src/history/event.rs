@@ -9,10 +9,11 @@ use resources::task::framework::FrameworkInfo;
 use resources::types::id::{AgentId, OperationId};
 use resources::types::role::Role;
 
-use crate::state::command::{Change, Effect};
+use crate::state::command::{Change, CommandKind, Effect};
 use crate::state::operations::OperationState;
 use crate::state::reservations::ownership::leases::LeaseWarning;
 use crate::state::reservations::safeguards::SafeguardChange;
+use crate::state::values::Choice;
 use crate::state::{Agent, Framework, State, Task};
 
 /// A change in the cluster that subscribers are notified of.
@@ -38,8 +39,10 @@ pub enum Event {
     OperationUpdated(OperationId, OperationState),
     /// An operation's resource conversion was applied on acceptance, or undone on failure.
     ResourcesConverted(OperationId, Outcome),
-    /// A reservation or volume was lost because its agent was marked gone.
+    /// A resource's agent was marked gone, or a reconciliation forgot the resource.
     ResourceLost(AgentId, Box<Resource>),
+    /// A reconciliation adopted a resource from its agent's disk.
+    ResourceAdopted(AgentId, Box<Resource>),
     /// A role's quota was set or removed.
     QuotaUpdated(Role, Option<Box<Quota>>),
     /// A reservation's lease expires soon unless it is renewed.
@@ -69,6 +72,7 @@ impl Event {
             Self::TaskAdded(..)
             | Self::TaskUpdated(..)
             | Self::ResourceLost(..)
+            | Self::ResourceAdopted(..)
             | Self::LeaseExpiring(_)
             | Self::SafeguardChanged(_) => 4,
             Self::AgentRemoved(_)
@@ -79,9 +83,38 @@ impl Event {
     }
 }
 
-/// Derives the events of one command. Failed operations are undone last and in reverse order,
-/// because an operation may have used the output of an earlier one.
-pub(super) fn from_effects(state: &State, effects: &[Effect]) -> Vec<Event> {
+/// Derives the events of one command.
+pub(super) fn from_command(state: &State, kind: &CommandKind, effects: &[Effect]) -> Vec<Event> {
+    // A reconciliation that was rejected or repeated has no `Resync`.
+    if let CommandKind::Reconcile { agent_id, choices, .. } = kind
+        && let Some(resync) = effects.iter().position(|it| matches!(it, Effect::Resync(_)))
+    {
+        // The choices apply to the resources without the failed orders. New orders build on them.
+        let (settled, issued) = effects.split_at(resync);
+        let (mut events, mut adopted) = (from_effects(state, settled), Vec::new());
+        for choice in choices {
+            match choice {
+                Choice::Forget(it) | Choice::Recreate(it) => {
+                    events.push(Event::ResourceLost(agent_id.clone(), Box::new(it.clone())));
+                }
+                Choice::Adopt(it) => {
+                    adopted.push(Event::ResourceAdopted(agent_id.clone(), Box::new(it.clone())));
+                }
+            }
+        }
+        // Removals come first, because a resized volume is forgotten and adopted under one id.
+        events.extend(adopted);
+        events.extend(from_effects(state, issued));
+        // The agent's event has the final total, to which a subscriber must not add the changes.
+        events.sort_by_key(|event| matches!(event, Event::AgentUpdated(_)));
+        return events;
+    }
+    from_effects(state, effects)
+}
+
+/// Failed operations are undone last and in reverse order, because an operation may have used the
+/// output of an earlier one.
+fn from_effects(state: &State, effects: &[Effect]) -> Vec<Event> {
     let (mut events, mut rollbacks) = (Vec::new(), Vec::new());
     for effect in effects {
         match effect {

@@ -2,73 +2,32 @@
 //!
 //! Every replica derives it from the applied entries alone, so it is the same on all masters and a
 //! subscriber can resume after a failover. It is not part of the state, and restarts empty when a
-//! replica loads a snapshot. `event.rs` derives the events from effects.
+//! replica loads a snapshot.
+//!
+//! - `cursor.rs`: positions in the history, with the fingerprint of their entry
+//! - `event.rs`: derives the events from effects
 
+mod cursor;
 mod event;
 
 use std::collections::VecDeque;
-use std::fmt;
-use std::str::FromStr;
 
-use resources::types::id::LogIndex;
+use resources::types::id::{Incarnation, LogIndex};
 use resources::types::time::Timestamp;
 use thiserror::Error;
 
+use self::cursor::Fingerprint;
+pub use self::cursor::{EventCursor, InvalidCursor};
 pub use self::event::{Event, Outcome};
+use crate::state::command::CommandKind;
 use crate::state::{Effect, Moment, State};
 
 /// Maximum total [`Event::weight`]: tens of thousands of events, or tens of MiB. It is one below a
 /// power of two because an event is pushed before the oldest is dropped, which must not double the
 /// deque's capacity.
 const WEIGHT_MAX: usize = (1 << 16) - 1;
-
-/// The position of an event: its log index and its number within that entry. Clients can resume
-/// from it at any master.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EventCursor {
-    /// Index of the log entry.
-    pub index: LogIndex,
-    /// Number of the event within the entry, starting at 1.
-    pub number: u32,
-}
-
-impl EventCursor {
-    /// Returns the cursor after all events of an entry.
-    #[must_use]
-    pub const fn end_of(index: LogIndex) -> Self {
-        Self { index, number: u32::MAX }
-    }
-}
-
-/// `57-3`, or `57` for the end of an entry.
-impl fmt::Display for EventCursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.number {
-            u32::MAX => write!(f, "{}", self.index),
-            number => write!(f, "{}-{number}", self.index),
-        }
-    }
-}
-
-/// A string that is not a valid cursor.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("expected a log index, or an event cursor such as 57-3")]
-pub struct InvalidCursor;
-
-impl FromStr for EventCursor {
-    type Err = InvalidCursor;
-    fn from_str(text: &str) -> Result<Self, InvalidCursor> {
-        // Reject a leading `+`, which `parse` would accept.
-        let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-        let (index, number) = text.split_once('-').map_or((text, None), |(i, n)| (i, Some(n)));
-        if !is_digits(index) || !number.is_none_or(is_digits) {
-            return Err(InvalidCursor);
-        }
-        let index = LogIndex(index.parse().map_err(|_| InvalidCursor)?);
-        let number = number.map_or(Ok(u32::MAX), |number| number.parse());
-        Ok(Self { index, number: number.map_err(|_| InvalidCursor)? })
-    }
-}
+/// Maximum number of fingerprints, which take 4 MiB. It matters only if few entries have events.
+const ENTRIES_MAX: usize = (1 << 18) - 1;
 
 /// An event with its cursor and time.
 #[derive(Debug, Clone)]
@@ -85,6 +44,20 @@ pub struct Record {
 #[error("the requested events are no longer retained")]
 pub struct CursorExpired;
 
+/// The reason why a client cannot resume from its cursor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum CursorRefusal {
+    /// The cursor is too old, or ahead of the log.
+    #[error("is outside the retained events ({0} to {1})")]
+    Outside(LogIndex, LogIndex),
+    /// This log has another entry at the cursor's index.
+    #[error("is from another cluster, or from before the masters were restored or rolled back")]
+    OtherHistory,
+    /// The cursor has no fingerprint, and a lost log may have had the same position.
+    #[error("has no fingerprint, and may be from before the masters were restored")]
+    Ambiguous,
+}
+
 /// The most recent events.
 #[derive(Debug)]
 pub struct History {
@@ -92,28 +65,88 @@ pub struct History {
     /// All events after this cursor are retained. `None` between a snapshot and the next entry.
     oldest_cursor: Option<EventCursor>,
     weight: usize,
+    /// The fingerprint from each index on. The first one covers `oldest_cursor`.
+    fingerprints: VecDeque<(LogIndex, Option<Fingerprint>)>,
+    incarnation: Incarnation,
+    /// The entry that started `incarnation`, if this replica has applied it.
+    restored_at: Option<LogIndex>,
 }
 
 /// The history of a replica that starts at the beginning of the log.
 impl Default for History {
     fn default() -> Self {
-        Self { oldest_cursor: Some(EventCursor::end_of(LogIndex(0))), ..Self::from_snapshot() }
+        let oldest_cursor = Some(EventCursor::plain(LogIndex(0)));
+        Self { oldest_cursor, ..Self::from_snapshot(&State::default()) }
     }
 }
 
 impl History {
     /// Creates the history of a replica that starts from a snapshot.
     #[must_use]
-    pub const fn from_snapshot() -> Self {
-        Self { records: VecDeque::new(), oldest_cursor: None, weight: 0 }
+    pub fn from_snapshot(state: &State) -> Self {
+        Self {
+            records: VecDeque::new(),
+            oldest_cursor: None,
+            weight: 0,
+            fingerprints: VecDeque::from([(LogIndex(0), Fingerprint::of(state))]),
+            incarnation: state.incarnation(),
+            restored_at: None,
+        }
     }
 
     /// Records the events of one command. `state` is the state after the command.
-    pub fn record(&mut self, state: &State, now: Moment, effects: &[Effect]) {
-        self.oldest_cursor
-            .get_or_insert(EventCursor::end_of(LogIndex(now.index.0.saturating_sub(1))));
-        for event in event::from_effects(state, effects) {
+    pub fn record(&mut self, state: &State, now: Moment, kind: &CommandKind, effects: &[Effect]) {
+        for event in event::from_command(state, kind, effects) {
             self.push(now, event);
+        }
+    }
+
+    /// Gives an entry and its events their fingerprint, which depends on all of its commands.
+    pub fn finish_entry(&mut self, state: &State, index: LogIndex) {
+        let fingerprint = Fingerprint::of(state);
+        for record in self.records.iter_mut().rev().take_while(|it| it.cursor.index == index) {
+            record.cursor.fingerprint = fingerprint;
+        }
+        self.fingerprints.push_back((index, fingerprint));
+        if self.incarnation != state.incarnation() {
+            (self.incarnation, self.restored_at) = (state.incarnation(), Some(index));
+        }
+        let previous = EventCursor::plain(LogIndex(index.0.saturating_sub(1)));
+        let mut oldest = self.oldest_cursor.unwrap_or(previous);
+        if self.fingerprints.len() > ENTRIES_MAX {
+            oldest = oldest.max(EventCursor::plain(self.fingerprints[1].0));
+        }
+        while self.fingerprints.get(1).is_some_and(|(next, _)| *next <= oldest.index) {
+            self.fingerprints.pop_front();
+        }
+        self.oldest_cursor = Some(oldest);
+    }
+
+    /// Checks a client's cursor, and returns it with its fingerprint.
+    ///
+    /// # Errors
+    /// Fails if the events after it are not retained, or may not continue what the client has seen.
+    pub fn resolve(
+        &self,
+        cursor: EventCursor,
+        applied: LogIndex,
+    ) -> Result<EventCursor, CursorRefusal> {
+        // Raft's own entries leave the state alone, so they share the preceding fingerprint.
+        let end = self.fingerprints.partition_point(|(index, _)| *index <= cursor.index);
+        let fingerprint = end.checked_sub(1).and_then(|last| self.fingerprints[last].1);
+        let resolved = EventCursor { fingerprint, ..cursor };
+        let oldest = self.oldest_cursor.unwrap_or(EventCursor::plain(applied));
+        if resolved < oldest || cursor.index > applied {
+            Err(CursorRefusal::Outside(oldest.index, applied))
+        } else if cursor == resolved {
+            Ok(resolved)
+        } else if cursor.fingerprint.is_some() {
+            Err(CursorRefusal::OtherHistory)
+        } else if self.restored_at.is_some_and(|index| index >= oldest.index) {
+            // This history never issued the cursor, and the length of the lost log is unknown.
+            Err(CursorRefusal::Ambiguous)
+        } else {
+            Ok(resolved)
         }
     }
 
@@ -121,12 +154,12 @@ impl History {
         let last = self.records.back().filter(|last| last.cursor.index == now.index);
         let number = last.map_or(1, |last| last.cursor.number + 1);
         self.weight += event.weight();
-        let cursor = EventCursor { index: now.index, number };
+        let cursor = EventCursor { index: now.index, number, fingerprint: None };
         self.records.push_back(Record { cursor, at: now.wall, event });
         while self.weight > WEIGHT_MAX {
             let Some(oldest) = self.records.pop_front() else { return };
             self.weight -= oldest.event.weight();
-            self.oldest_cursor = Some(oldest.cursor);
+            self.oldest_cursor = self.oldest_cursor.max(Some(oldest.cursor));
         }
     }
 

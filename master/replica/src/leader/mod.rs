@@ -65,4 +65,6 @@ pub struct Config {
     pub removal: RemovalPolicy,
     /// `--registry-gc-interval`, `--registry-max-agent-age`, `--registry-max-agent-count`.
     pub agent_gc: AgentGcPolicy,
+    /// `--auto-finish-upgrades`.
+    pub finishes_upgrades: bool,
 }

@@ -13,6 +13,7 @@
 //! - `tasks.rs`: kills a task
 //! - `acls/`, `audit.rs`: access control lists, principals and the audit log
 //! - `servers.rs`, `snapshot.rs`: cluster membership and backups
+//! - `upgrade.rs`: finishes an upgrade
 
 pub(super) mod acls;
 pub(super) mod agents;
@@ -31,3 +32,4 @@ pub(super) mod settings;
 pub(super) mod snapshot;
 pub(super) mod tasks;
 pub(super) mod transaction;
+pub(super) mod upgrade;

@@ -10,11 +10,13 @@ use raft::Role;
 use schema::{JoinRequest, MasterFiles, build};
 
 use super::hosts::Candidate;
-use super::{body, certified, is_on, manager, propose, refused};
+use super::{authorize_control, body, certified, is_on, manager, propose, refuse_options, refused};
 use crate::api::app::App;
 use crate::api::render::respond;
-use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
+use crate::api::request::{ApiRequest, audit_buffer};
+use crate::api::write::admin;
+use crate::auth::Action;
 use crate::authorities::store::{Store, read};
 use crate::config::Config;
 use crate::state::agents::tokens::{RotationStep, TokenCommand, TokenKind, TokenRefusal, TokenUse};
@@ -52,10 +54,6 @@ pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response
         // That agent may be on another machine, and would keep renewing a master's name.
         return Err(refuse(TokenRefusal::JoinedHost(host.clone(), agent.id.clone())));
     }
-    // A master without a key that the secrets need would never become fit.
-    if let Some(error) = app.secret_keys().await.error {
-        return Err(ApiError::Internal(format!("cannot pass on the secrets' key: {error}")));
-    }
     files(app).await?;
     propose(app, request, command).await?;
 
@@ -76,10 +74,34 @@ pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response
     respond::json(request, &response)
 }
 
+/// Responds with the files from which a master can be restored on a new machine.
+pub(crate) async fn export(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    refuse_options(request)?;
+    authorize_control(app, request, Action::JoinMasters)?;
+    let record = audit_buffer::started(request, "export-keys", None);
+    admin::propose(app, request, None, Default::default(), record).await?;
+    let (config, files) = files(app).await?;
+    let own = app.config.identities.public.as_ref().and_then(tls::Tls::leaf);
+    let own = own.ok_or_else(|| ApiError::Internal("the leader has no certificate".to_owned()))?;
+    let response = build!(MasterFiles {
+        id: app.config.id.0,
+        names: own.names,
+        certificate_ttl_seconds: own.lifetime.as_secs(),
+        masters: vec![app.config.advertise.to_string()],
+        config,
+        files,
+    });
+    respond::json(request, &response)
+}
+
 /// This master's configuration, and the files that all masters share.
 type Files = (String, BTreeMap<String, String>);
 
 async fn files(app: &App) -> Result<Files, ApiError> {
+    // A master without a key that the secrets need would never become fit.
+    if let Some(error) = app.secret_keys().await.error {
+        return Err(ApiError::Internal(format!("cannot pass on the secrets' key: {error}")));
+    }
     let config = Arc::clone(&app.config);
     let read = manager(app)?.with_store(move |store| read_files(&config, store)).await;
     read.map_err(|reason| ApiError::Internal(format!("cannot read the leader's files: {reason}")))

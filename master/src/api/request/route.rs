@@ -246,8 +246,9 @@ mod tests {
         let open = TABLE.iter().filter(|it| it.realm == Open).map(|it| it.segments.join("/"));
         assert_eq!(
             open.collect::<Vec<_>>().join(" "),
-            "ready api/v1/openapi.json api/v1/join/ca api/v1/join api/v1/join/renew \
-             api/v1/join/settings api/v1/volume-tickets/redeem health version redirect"
+            "ready api/v1/openapi.json api/v1/join/ca api/v1/join api/v1/join/master \
+             api/v1/join/member api/v1/join/renew api/v1/join/settings \
+             api/v1/volume-tickets/redeem health version redirect"
         );
         assert!(TABLE.iter().filter(|it| it.realm == ReadOnly).all(Entry::is_read));
     }

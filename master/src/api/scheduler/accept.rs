@@ -194,7 +194,7 @@ impl AcceptValidator<'_> {
         validate::framework_operation(&operation, &caller).map_err(|error| error.to_string())?;
         let has_ttl = lease::is_requested_by(&operation).map_err(|error| error.to_string())?;
         if has_ttl && self.state.level() < level::OWNERSHIP {
-            return Err("not all masters support leases yet".to_owned());
+            return Err("leases need `holdfast upgrade finish`".to_owned());
         }
         Ok(operation)
     }

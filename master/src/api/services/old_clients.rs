@@ -21,6 +21,13 @@ const RELEASES: [(&str, RoundTrip); 3] = [
     ("0.4.0", round_trip::<released::ExtendedDefinition>),
 ];
 
+/// The keys whose accidental removal can lose data.
+const DATA_KEYS: [&str; 4] = ["backup", "members", "primary", "replicated"];
+
+fn guards_data(path: &str) -> bool {
+    path.split('.').next().is_some_and(|key| DATA_KEYS.contains(&key))
+}
+
 fn round_trip<T: Serialize + DeserializeOwned>(definition: &Value) -> Value {
     json!(T::deserialize(definition).ok())
 }
@@ -58,7 +65,7 @@ pub(super) fn check_basic(service: &Service) -> Result<(), ApiError> {
 }
 
 /// Refuses a body that a released type could have written, if the service has keys that this type
-/// lacks. A deliberate removal can look the same, and then needs consent.
+/// lacks and that guard data. A deliberate removal looks the same, so other keys are only logged.
 pub(super) fn check_body(
     request: &ApiRequest,
     body: &str,
@@ -71,15 +78,21 @@ pub(super) fn check_body(
         return Ok(());
     };
     let oldest = RELEASES.into_iter().find(|(_, client)| client(&body) == body);
-    match oldest.map(|(release, client)| (release, dropped_keys(service, client))) {
-        Some((release, keys)) if !keys.is_empty() => Err(ApiError::bad_request(format!(
+    let Some((release, client)) = oldest else { return Ok(()) };
+    let keys = dropped_keys(service, client);
+    if keys.iter().any(|key| guards_data(key)) {
+        return Err(ApiError::bad_request(format!(
             "This definition would remove '{}', which clients of {release} drop. Apply a full \
              definition, or confirm the removal with complete=true (in an earlier command line, \
              --allow-data-loss)",
             keys.join("', '")
-        ))),
-        _ => Ok(()),
+        )));
     }
+    if !keys.is_empty() {
+        let name = &body["name"];
+        tracing::warn!(service = %name, ?keys, "definition omits keys that {release} clients drop");
+    }
+    Ok(())
 }
 
 #[cfg(test)]

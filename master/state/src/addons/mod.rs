@@ -15,9 +15,11 @@ pub mod jobs;
 pub mod restore;
 pub mod services;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use resources::containers::persistent::PersistentMap;
+use resources::types::id::Term;
 
 use self::events::EventLog;
 use self::jobs::Moves;
@@ -36,5 +38,7 @@ pub(crate) struct Addons {
     pub(crate) moves: Moves,
     /// Set from a restore until an operator finishes it.
     pub(crate) restore: Option<RestorePhase>,
+    /// The terms of a lost history that agents have reported. Each opens only one restore.
+    pub(crate) lost_terms: BTreeSet<Term>,
     pub(crate) events: PersistentMap<String, Arc<EventLog>>,
 }

@@ -269,7 +269,13 @@ impl State {
                     let id = registration.checkpoint_id.clone();
                     self.raise_alarm(now.index, Code::RegistrationRefused(id, refusal.clone()));
                 }
-                Err(Rejection::Registration(refusal))
+                let effects = self.confirm_ends_in_maintenance(now, registration);
+                let rejection = Rejection::Registration(refusal);
+                if effects.is_empty() {
+                    return Err(rejection);
+                }
+                // An error cannot carry effects.
+                Ok((Response::Rejected(rejection), effects))
             }
         }
     }

@@ -88,6 +88,8 @@ impl State {
             executors: Vec::new(),
             imported: None,
             process_nonce: None,
+            seen_version: None,
+            ahead_of: None,
             transfer_scheme: None,
             features: Features::NONE,
         };

@@ -275,6 +275,7 @@ impl Reader {
         state.masters = head.masters;
         state.declarations = head.declarations;
         state.addons.restore = head.restore;
+        state.addons.lost_terms = head.lost_terms;
         state.agents.next_number = head.agents_made;
         state.cluster.drill = head.drill;
         state.cluster.drill_log = head.drill_log;

@@ -35,7 +35,7 @@ mod decode;
 mod frameworks;
 mod ownership;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent_protocol::account::Accounts;
@@ -45,7 +45,7 @@ use resources::cluster::quota::QuotaConfig;
 use resources::cluster::weight::Weight;
 use resources::resource::Resource;
 use resources::types::id::{
-    AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, Principal, Seq,
+    AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, Principal, Seq, Term,
 };
 use resources::types::role::Role;
 use resources::types::shared_str::SharedStr;
@@ -228,6 +228,8 @@ struct Head {
     is_restored: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     restore: Option<RestorePhase>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    lost_terms: BTreeSet<Term>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     drill: Option<Drill>,
     clock: Timestamp,
@@ -352,6 +354,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         incarnation: state.incarnation,
         is_restored: state.is_restored,
         restore: state.addons.restore,
+        lost_terms: state.addons.lost_terms.clone(),
         drill: state.cluster.drill.clone(),
         clock: state.clock,
         leader: state.leader.clone(),

@@ -1,6 +1,6 @@
 //! Feature levels, which version the behaviour of `apply` and the stored formats for rolling
-//! upgrades. A command raises the active level once all masters support it. Until then nothing from
-//! the higher level is proposed or stored.
+//! upgrades. An operator raises the active level once all masters support it. Until then nothing
+//! from the higher level is proposed or stored.
 
 /// The level of a new cluster, until its masters have exchanged their supported levels.
 pub const FIRST: u32 = 1;
@@ -120,3 +120,11 @@ pub const DRILL_PRINCIPALS: u32 = FAILED_DISKS;
 /// Tokens for masters, records of the agents from `init`, rotations of the certificate authorities,
 /// shared settings, and the principals of frameworks.
 pub const SELF_MANAGEMENT: u32 = 17;
+/// Masters that support this level leave the rise to `holdfast upgrade finish`.
+pub const MANUAL_FINISH: u32 = SELF_MANAGEMENT;
+/// An agent that is down for maintenance confirms the end of its tasks.
+pub const ENDS_IN_MAINTENANCE: u32 = SELF_MANAGEMENT;
+/// Event cursors end with a fingerprint, which earlier masters cannot parse.
+pub const CURSOR_FINGERPRINTS: u32 = SELF_MANAGEMENT;
+/// An agent that is ahead of the log opens a restore, and alarms have a time.
+pub const ROLLBACKS: u32 = SELF_MANAGEMENT;

@@ -66,6 +66,8 @@ pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registra
         boot_counter: 1,
         copies: Vec::new(),
         process_nonce: None,
+        seen_version: None,
+        ahead_of: None,
         transfer_scheme: None,
         features: Default::default(),
         imported: None,

@@ -1,7 +1,7 @@
 //! Runs the golden scripts of the replicated state. They use the commands in `lines/`, and these:
 //!
 //! ```text
-//! show AGENT · reservations AGENT · operations · transactions · alarms · keys
+//! show AGENT · reservations AGENT · operations · transactions · alarms · keys · restore
 //! frameworks · tasks FRAMEWORK · feedback FRAMEWORK · instructions AGENT
 //! completed FRAMEWORK        the number and range of retained completed tasks
 //! use AGENT                  used resources by framework, and unconfirmed resources
@@ -205,6 +205,16 @@ impl Runner {
             "alarms" => {
                 let alarms = self.state.alarms();
                 return alarms.map(|alarm| format!("{} {}", alarm.index, alarm.text)).collect();
+            }
+            "restore" => {
+                let state = &self.state;
+                let (unfinished, open) = (state.is_restore_unfinished(), state.is_restore_open());
+                let agents = state.agents().map(|it| {
+                    let (id, stage, withheld) = (&it.id, it.restore_stage(), it.withheld());
+                    format!("{id} {stage:?}, withholds [{withheld}], {:?}", it.held_deletions())
+                });
+                let head = format!("unfinished {unfinished}, confirmed {open}");
+                return std::iter::once(head).chain(agents).collect();
             }
             "quotas" => return self.quotas(),
             "machines" => {

@@ -167,6 +167,7 @@ async fn invalid_cursors_and_parameters_are_rejected() {
     }
     for (query, status, text) in [
         ("after=999999", 410, "outside the retained events"),
+        ("after=1-h00000000", 410, "before the masters were restored"),
         ("after=x", 400, "Malformed 'after'"),
         ("heartbeat=1ms", 400, "1ms is outside 50ms to 15s"),
         ("cursor=3", 400, "Unknown parameter 'cursor'"),

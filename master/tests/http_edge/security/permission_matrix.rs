@@ -212,6 +212,7 @@ fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
         ("/api/v1/servers/promote", json!({"id": 99})),
         ("/api/v1/servers/remove", json!({"id": 99})),
         ("/api/v1/servers/transfer-leader", json!({"to": 99})),
+        ("/api/v1/upgrade/finish", json!({})),
         ("/api/v1/acls", acls()),
         ("/api/v1/settings/shared", json!({"agent": {"gc-delay": "2days"}})),
         (

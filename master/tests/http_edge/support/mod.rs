@@ -197,6 +197,8 @@ impl Agent {
             boot_counter: 1,
             copies: Vec::new(),
             process_nonce: None,
+            seen_version: None,
+            ahead_of: None,
             transfer_scheme: None,
             features: Default::default(),
             imported: None,

@@ -159,6 +159,9 @@ pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnv
             transfers: transfers.iter().map(Into::into).collect(),
         }),
         MasterMessage::SendTotal => FromMaster::SendTotal(wire::SendTotal {}),
+        MasterMessage::Position { term, version } => {
+            FromMaster::Position(wire::Position { term: term.0, version: *version })
+        }
         MasterMessage::Ping => FromMaster::Ping(wire::Ping::default()),
         MasterMessage::Masters(masters) => {
             FromMaster::Ping(wire::Ping { masters: masters.clone() })
@@ -226,6 +229,9 @@ pub fn master_from_wire(
             let transfers = transfers.into_iter().map(TryInto::try_into);
             MasterMessage::Transfers(transfers.collect::<Result<_, _>>()?)
         }
+        FromMaster::Position(wire::Position { term, version }) => {
+            MasterMessage::Position { term: Term(term), version }
+        }
         FromMaster::SendTotal(wire::SendTotal {}) => MasterMessage::SendTotal,
         FromMaster::Ping(wire::Ping { masters }) if masters.is_empty() => MasterMessage::Ping,
         FromMaster::Ping(wire::Ping { masters }) => MasterMessage::Masters(masters),
@@ -280,6 +286,7 @@ impl From<&Registration> for wire::Register {
             copies: (!registration.copies.is_empty())
                 .then(|| transfers::to_json(&registration.copies)),
             process_nonce: registration.process_nonce,
+            seen_version: registration.seen_version,
             features: registration.features.0,
             transfers_use_https: registration.transfer_scheme.map(|it| it == Scheme::Https),
             imported: registration
@@ -301,6 +308,8 @@ impl TryFrom<wire::Register> for Registration {
             boot_counter: register.boot_counter,
             copies: transfers::from_json("copies", register.copies.as_deref().unwrap_or("[]"))?,
             process_nonce: register.process_nonce,
+            seen_version: register.seen_version,
+            ahead_of: None,
             features: Features(register.features),
             transfer_scheme: register.transfers_use_https.map(transfers::scheme),
             imported: register

@@ -283,6 +283,7 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
         | FromMaster::Unregistered(_)
         | FromMaster::Backups(_)
         | FromMaster::Transfers(_)
+        | FromMaster::Position(_)
         | FromMaster::Adopt(_) => return Err(InvalidWire::Absent("message")),
     })
 }

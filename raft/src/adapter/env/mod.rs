@@ -7,7 +7,7 @@
 //! - `permissions.rs`: file modes of the work directory
 
 mod os;
-mod permissions;
+pub(crate) mod permissions;
 mod tls;
 
 use std::fmt::Debug;

@@ -11,8 +11,24 @@ pub(super) const DIRECTORY_MODE: u32 = 0o700;
 const STICKY: u32 = 0o1000;
 
 /// Name prefixes of a master's files.
-const FILE_PREFIXES: [&str; 7] =
-    ["raft-", "trail-", "headroom", "quarantine", "recovery", "sync-test", "dismissed"];
+const FILE_PREFIXES: [&str; 8] = [
+    "raft-",
+    "trail-",
+    "headroom",
+    "quarantine",
+    "recovery",
+    "sync-test",
+    "dismissed",
+    "restored-",
+];
+/// The name prefix of the folders with a master's earlier files.
+pub(crate) const SET_ASIDE: &str = "set-aside-";
+
+/// Tells a master's files from those of an agent or the operator in the same directory.
+pub(crate) fn is_master_file(entry: &fs::DirEntry) -> io::Result<bool> {
+    let name = entry.file_name().to_string_lossy().into_owned();
+    Ok(FILE_PREFIXES.iter().any(|it| name.starts_with(it)) && !entry.file_type()?.is_dir())
+}
 
 /// Restricts the master's files in `dir`, and `dir` itself unless it is shared: an agent's tasks
 /// may have to pass through it.
@@ -21,12 +37,9 @@ pub(super) fn restrict(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
-        let is_own = FILE_PREFIXES
-            .iter()
-            .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()));
-        if is_own && entry.file_type()?.is_file() {
+        if is_master_file(&entry)? && entry.file_type()?.is_file() {
             set_mode(&entry.path(), FILE_MODE);
-        } else if name != "lost+found" {
+        } else if name != "lost+found" && !name.to_string_lossy().starts_with(SET_ASIDE) {
             is_shared = true;
         }
     }

@@ -19,7 +19,7 @@ async fn check_level(client: &mut Client) -> Result<(), Failure> {
     if client.get(routes::get_server()).await?.level >= level::DRILL_RESULTS {
         return Ok(());
     }
-    let text = "the cluster keeps no results of drills until all masters are upgraded";
+    let text = "the cluster keeps no results of drills until `holdfast upgrade finish`";
     Err(Failure::Refused(text.to_owned()))
 }
 

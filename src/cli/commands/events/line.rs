@@ -27,7 +27,10 @@ pub(super) fn format(Envelope { kind, place, time, bodies }: &Envelope, record: 
         known.unwrap_or_else(|| (String::new(), cell(&bodies.get(&kind.to_lowercase()))));
     let time =
         time::clock(time.as_ref().map_or(0, |it| it.nanoseconds.unsigned_abs()) / 1_000_000_000);
-    format!("{:<10} {time} {kind:<20} {object}  {details}", cell(place)).trim_end().to_owned()
+    let cursor = cell(place);
+    // A fingerprint adds ten characters.
+    let width = if cursor.len() > 10 { 20 } else { 10 };
+    format!("{cursor:<width$} {time} {kind:<20} {object}  {details}").trim_end().to_owned()
 }
 
 /// Returns the event's object and details.

@@ -28,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Flags of `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Start after this log index (57) or event cursor (57-3) [default: now]
+    /// Start after this event cursor (57-3-h5c1e09af) or log index (57) [default: now]
     #[arg(long, value_name = "INDEX", default_value = NOW, hide_default_value = true)]
     after: String,
 }
@@ -38,7 +38,7 @@ pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Resu
     let is_plain =
         |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     if events.after.is_empty() || !is_plain(&events.after) {
-        let text = format!("--after '{}': expected an index such as 57 or 57-3", events.after);
+        let text = format!("--after '{}': expected an index such as 57, or a cursor", events.after);
         return Err(Failure::Usage(text));
     }
     let api = client.api().clone().with_deadline(LEADER_TIMEOUT).with_retry_delay(RETRY_DELAY);

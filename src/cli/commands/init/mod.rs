@@ -337,7 +337,7 @@ fn convert(out: &Path) -> Result<Outcome, Failure> {
     generator.convert(&mut dir, &inventory)?;
     generator.write(&mut dir, &inventory, Certificates::Renew)?;
     let mut steps =
-        vec!["Upgrade all hosts first, because earlier masters refuse these ACLs.".into()];
+        vec!["Run `holdfast upgrade finish` first: earlier masters refuse these ACLs.".into()];
     if !inventory.in_place {
         // The masters may have rotated their key since this directory was written.
         let copy = format!("rsync -a --exclude=secrets.key {}/HOST/*", dir.path("hosts"));

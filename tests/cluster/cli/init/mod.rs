@@ -5,11 +5,13 @@
 //! - `running.rs`: a cluster that runs on those files
 //! - `addresses.rs`: all masters of that cluster change their addresses
 //! - `self_managed.rs`: masters' tokens and `ca rotate` in that cluster
+//! - `restores.rs`: its masters are restored in place, and on a new machine
 //! - `guide.rs`: the operations guide's changes to that cluster
 
 mod addresses;
 mod files;
 mod guide;
+mod restores;
 mod running;
 mod self_managed;
 mod settings;

@@ -69,6 +69,16 @@ impl Secured {
         self.work.assert_fails("server list --tls-ca out/old-ca.pem", "certificate");
     }
 
+    fn check_idempotency_keys(&self) {
+        let set = "settings set --agent-flag gc-delay=2days";
+        let lines = [set, "settings unset --agent-flag gc-delay", "upgrade finish --yes"];
+        for key in [0, 1, 2, 2, 1, 0] {
+            self.work.run(&format!("{} --key k{key}", lines[key]));
+        }
+        assert!(!self.work.run("settings list").contains("2days"));
+        self.work.assert_fails(&format!("{set} --key k1"), "key");
+    }
+
     fn check_no_key_is_replicated(&self) {
         self.work.run("snapshot save out/backup");
         let audit = self.work.run("audit list -o json");
@@ -89,6 +99,7 @@ async fn masters_and_authorities_change_without_the_keys_of_init() {
     cluster.replace_by_token().await;
     cluster.rotate_with_an_agent_off().await;
     cluster.check_no_key_is_replicated();
+    cluster.check_idempotency_keys();
     cluster.wait_for("task exec counter-0 -- cat data/history", "started at", 1).await;
 
     cluster.work.run("service delete counter --wait");

@@ -6,8 +6,8 @@ use serde_json::json;
 use super::differences;
 use super::secured::Pinned;
 
-const ARCHIVE: &[u8] = include_bytes!("../../../data/release-ff94c85b/cluster.tar.gz");
-const PORT: u16 = 25496;
+pub(super) const ARCHIVE: &[u8] = include_bytes!("../../../data/release-ff94c85b/cluster.tar.gz");
+pub(super) const PORT: u16 = 25496;
 
 /// The masters find declared items by their labels, so the same file changes nothing.
 fn assert_declared_volumes(it: &Pinned) {

@@ -4,6 +4,7 @@
 //! - `restores.rs`: the same for release 7a9f6a56, whose cluster has TLS and ACLs
 //! - `teams.rs`: the same for release aa4a335e, with a team's record and a waiting `leave`
 //! - `declared.rs`: the same for release ff94c85b, with declared volumes and a moved reservation
+//! - `upgrade.rs`: that cluster before and after `holdfast upgrade finish`
 //! - `secured.rs`: runs the clusters of those three
 //! - `exchanges.rs`: replays a release's HTTP requests, whose answers `pattern.rs` compares
 
@@ -13,6 +14,7 @@ mod pattern;
 mod restores;
 mod secured;
 mod teams;
+mod upgrade;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -65,8 +65,12 @@ async fn finishes_a_service_restore_of_the_release() {
 #[tokio::test]
 async fn finishes_a_restore_of_the_masters_of_the_release() {
     let mut it = Pinned::unpack(ARCHIVE, PORT, "masters-restore").await;
-    it.start_masters().await;
+    it.start_at_the_old_level().await;
     it.start_agents(&it.stalled_restic());
+    it.assert_recorded_responses().await;
+    // The old level has not stored the agents' stamps, so they must register again.
+    it.finish_upgrade().await;
+    it.until("restore status", |it| (0..2).all(|at| it["volumes"][at]["doubt"].is_string())).await;
     it.assert_recorded_responses().await;
     assert_masters_restore_finishes(&it).await;
 }

@@ -100,19 +100,31 @@ impl Pinned {
         }
     }
 
-    /// Starts the masters and waits for a leader.
+    /// Starts the masters, and finishes the upgrade.
     pub(super) async fn start_masters(&mut self) {
+        self.start_at_the_old_level().await;
+        self.finish_upgrade().await;
+    }
+
+    /// Starts the masters and waits for a leader.
+    pub(super) async fn start_at_the_old_level(&mut self) {
         for index in 0..MASTERS.len() {
             self.cluster.start(Member::Master(index)).unwrap();
         }
         self.until("agent list", Value::is_array).await;
-        // As in the manual, agents come after the masters. At the old level, the masters would not
-        // store the stamps in their registrations.
-        let is_raised = |it: &Value| it["server"]["level"] == master::state::LEVEL;
-        self.until("server status", |all| {
-            all.as_array().is_some_and(|it| it.iter().all(is_raised))
-        })
-        .await;
+    }
+
+    pub(super) async fn finish_upgrade(&self) {
+        assert_eq!(self.json("upgrade status")["finished"], false);
+        // It is refused until the last master has started.
+        self.until("upgrade finish", |it| it["level"] == master::state::LEVEL).await;
+    }
+
+    /// Runs `check` while the master with this index is stopped.
+    pub(super) async fn without_master(&mut self, index: usize, check: impl AsyncFnOnce(&Self)) {
+        self.cluster.stop_members(&[Member::Master(index)]).await.unwrap();
+        check(self).await;
+        self.cluster.start(Member::Master(index)).unwrap();
     }
 
     pub(super) fn start_agents(&mut self, restic: &str) {

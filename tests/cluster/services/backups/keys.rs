@@ -200,7 +200,10 @@ fn the_walk_has_every_command_with_a_key() {
         .filter(|page| fs::read_to_string(page).unwrap().contains(r"\fB\-\-key\fR"))
         .map(|page| page.file_stem().unwrap().display().to_string())
         .collect();
-    let lines = [RESOURCES, SERVICES, AFTER_LOSS, AFTER_RESTORE].into_iter().flat_map(str::lines);
+    // `cli/init/self_managed.rs` repeats these, on the kind of cluster that they need.
+    let others = "settings set\nsettings unset\nupgrade finish";
+    let lines = [RESOURCES, SERVICES, AFTER_LOSS, AFTER_RESTORE, others];
+    let lines = lines.into_iter().flat_map(str::lines);
     let walked = lines.map(|line| {
         let words = line.trim_start_matches("! ").split(' ').take(2);
         words

@@ -12,8 +12,15 @@ use crate::support::wait;
 
 impl Operator {
     async fn replay(&mut self, heading: &str) {
-        let (_, section) = PAGE.split_once(&format!("# {heading}\n")).unwrap();
+        let pages = [PAGE, include_str!("../../../../docs/backups/restoring.md")].concat();
+        let (_, section) = pages.split_once(&format!("# {heading}\n")).unwrap();
         for line in section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap().lines() {
+            // A local master has no configuration file.
+            let line = line.split('#').next().unwrap().trim();
+            let line = line.replace(
+                "--config /etc/holdfast/master.toml",
+                "--work-dir /var/lib/holdfast/master",
+            );
             match line.split_once(' ').unwrap() {
                 ("holdfast", rest @ "restore status") => {
                     self.until(rest, |text| {
@@ -38,8 +45,6 @@ impl Operator {
                 ("systemctl", "start holdfast-master") => {
                     self.dev.cluster.start(Member::Master(0)).unwrap();
                 }
-                // A local master has no user or configuration file of its own.
-                ("chown" | "sed", _) => {}
                 _ => panic!("cannot replay: {line}"),
             }
         }
@@ -93,6 +98,8 @@ async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_clu
         .unwrap();
     it.dev.cluster.terminate(&[1, 2].map(Member::Master), &[Signal::KILL]).await.unwrap();
     it.replay("Most masters are lost").await;
+    it.replay("Finish").await;
+    it.run("backup scan db");
     assert_eq!(it.json("backup list db").as_array().unwrap().len(), 1);
     assert_eq!(it.starts(), [""; 0]);
 

@@ -128,6 +128,8 @@ fn registration_checks_static_and_unreserved_roles() {
             boot_counter: 1,
             copies: Vec::new(),
             process_nonce: None,
+            seen_version: None,
+            ahead_of: None,
             transfer_scheme: None,
             features: Default::default(),
             imported: None,

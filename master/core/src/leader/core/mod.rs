@@ -12,6 +12,7 @@
 //! - `tasks.rs`, `status_retries.rs`: task status updates and retries of operation statuses
 //! - `agent_gc.rs`, `reclaimer.rs`: periodic cleanup of agents and resources
 //! - `refusals.rs`: counts and reports the refused operations of frameworks
+//! - `partial_registrations.rs`: repeats registrations after the feature level has risen
 //! - `order_batches.rs`: splits orders into messages
 //! - `counters.rs`: counters for metrics
 #![deny(
@@ -30,6 +31,7 @@ mod inverse_offers;
 mod liveness;
 mod offers;
 mod order_batches;
+mod partial_registrations;
 mod reclaimer;
 mod refusals;
 mod sessions;
@@ -53,6 +55,7 @@ use self::inverse_offers::InverseOffers;
 use self::liveness::Liveness;
 pub use self::liveness::{Rate, RemovalPolicy, Share};
 use self::offers::Offers;
+use self::partial_registrations::PartialRegistrations;
 use self::reclaimer::Reclaimer;
 use self::refusals::Refusals;
 pub use self::sessions::Pings;
@@ -95,6 +98,7 @@ pub struct Settings {
 pub struct Core {
     active_term: Option<ActiveTerm>,
     pub(super) sessions: Sessions,
+    partial_registrations: PartialRegistrations,
     pub(super) liveness: Liveness,
     agent_gc: AgentGc,
     reclaimer: Reclaimer,
@@ -148,6 +152,7 @@ impl Core {
         Self {
             active_term: None,
             sessions: Sessions::new(settings.pings),
+            partial_registrations: PartialRegistrations::default(),
             liveness: Liveness::new(
                 settings.pings,
                 settings.removal,
@@ -262,6 +267,7 @@ impl Core {
                 Vec::new()
             }
             Event::AgentMessage { session_id, message } => {
+                self.partial_registrations.observe(state, &self.sessions, session_id, &message);
                 self.on_agent_message(state, session_id, message, now)
             }
             Event::SessionClosed { session_id } => {
@@ -293,7 +299,7 @@ impl Core {
         self.frameworks.become_leader(state);
         self.liveness.become_leader(active_term.clock);
         self.agent_gc.become_leader();
-        self.reclaimer.become_leader();
+        self.reclaimer.become_leader(active_term.clock + self.sessions.ping_timeout());
         self.active_term = Some(active_term);
         actions.extend(self.propose_term_start(state));
         actions
@@ -376,6 +382,7 @@ impl Core {
         self.sessions.expire_heartbeats(now);
         self.tasks.retry();
         let mut actions = self.propose_term_start(state);
+        actions.extend(self.partial_registrations.tick(state, &mut self.sessions));
         actions.extend(self.sessions.ping(now));
         actions.extend(self.liveness.tick(state, &self.sessions, now));
         actions.extend(self.agent_gc.tick(state, now, self.wall(now)));

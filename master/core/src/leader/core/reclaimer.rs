@@ -1,6 +1,7 @@
 //! Finds resources that are due for removal: volumes whose time in the trash is over, expired
 //! leases, and resources claimed by purges. The leader proposes them, and `apply` checks again that
-//! they are due. The same pass finds agents that are late in confirming the end of a process.
+//! they are due. The same pass finds agents that are late in confirming the end of a process,
+//! and sends agents their resource versions.
 
 use std::time::Duration;
 
@@ -25,12 +26,23 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Reclaimer {
     /// Cluster time of the next scan; `None` means the next tick.
     next_scan_at: Option<Timestamp>,
+    /// Set while a new leader waits for the agents, with the end of that wait.
+    awaits_agents_until: Option<Timestamp>,
 }
 
 impl Reclaimer {
     /// Schedules a scan for the first tick of the term.
-    pub(crate) const fn become_leader(&mut self) {
+    pub(crate) const fn become_leader(&mut self, awaits_agents_until: Timestamp) {
         self.next_scan_at = None;
+        self.awaits_agents_until = Some(awaits_agents_until);
+    }
+
+    /// Any agent may show that the masters went back in time, so a new leader first hears all that
+    /// were present.
+    fn may_delete(&mut self, state: &State, sessions: &Sessions, now: Timestamp) -> bool {
+        let is_heard = |it: &Agent| !it.presence.is_present() || sessions.has_registered(&it.id);
+        self.awaits_agents_until.take_if(|until| now >= *until || state.agents().all(is_heard));
+        self.awaits_agents_until.is_none() && !sessions.are_deletions_paused()
     }
 
     /// Runs a scan if one is due.
@@ -53,9 +65,14 @@ impl Reclaimer {
             }));
             proposals.push(Proposal::Command { principal: None, source: None, kind });
         }
+        let may_delete = self.may_delete(state, sessions, now);
         for agent in state.agents() {
             if is_overdue(agent, sessions, now) {
                 actions.extend(sessions.force_reregistration(&agent.id));
+            }
+            actions.extend(sessions.send_position(agent));
+            if !may_delete {
+                continue;
             }
             proposals.extend(expired_trash(state, agent, sessions, now).take(STEPS_MAX));
             if agent.has_moved_to_release() {

@@ -28,6 +28,7 @@ impl fmt::Display for Action {
                 message_line(f, message)
             }
             Self::Close(session_id) => write!(f, "close {session_id}"),
+            Self::RaiseFence(id, term) => write!(f, "fence {id} with term {term}"),
             Self::StartBarrier => f.write_str("start a read barrier"),
             Self::AnswerScheduler(request_id, Ok(())) => write!(f, "answer {request_id} done"),
             Self::AnswerScheduler(request_id, Err(error)) => {
@@ -111,6 +112,7 @@ fn message_line(f: &mut fmt::Formatter<'_>, message: &MasterMessage) -> fmt::Res
             transfers.iter().try_for_each(|transfer| write!(f, " [{transfer}]"))
         }
         MasterMessage::SendTotal => f.write_str("SendTotal"),
+        MasterMessage::Position { term, version } => write!(f, "Position {term}/{version}"),
         MasterMessage::Ping => f.write_str("Ping"),
         MasterMessage::Masters(addresses) => write!(f, "Masters {}", addresses.join(",")),
         MasterMessage::Instruct(instruction) => write!(f, "Instruct {instruction}"),
@@ -133,6 +135,7 @@ impl fmt::Display for Origin {
             | Self::Accept(request_id) => request_id.fmt(f),
             Self::Suppress(request_id, _) => request_id.fmt(f),
             Self::Disconnects => f.write_str("disconnected frameworks"),
+            Self::LaterTerm => f.write_str("a later term"),
             Self::MarkAway => f.write_str("silent agents"),
             Self::Presence(agent_id) => write!(f, "the presence of {agent_id}"),
             Self::Unregister(session_id) => write!(f, "the unregistration of {session_id}"),

@@ -71,6 +71,8 @@ pub enum Origin {
     Accept(RequestId),
     /// The disconnection of frameworks whose streams closed.
     Disconnects,
+    /// The alarm about an agent that has followed a later term.
+    LaterTerm,
     /// Marking silent agents away.
     MarkAway,
     /// An agent's return, unreachability or completed drain.
@@ -270,7 +272,7 @@ pub enum Event {
     },
     /// All pending input was delivered, so batched work can be flushed.
     InboxDrained,
-    /// All masters support a feature level above the active one.
+    /// All masters support a feature level above the active one, which needs no operator to rise.
     LevelSupported {
         /// The highest level that all masters support.
         level: u32,
@@ -300,6 +302,8 @@ pub enum Action {
     Send(SessionId, Box<MasterMessage>),
     /// Close an agent stream after its queued messages.
     Close(SessionId),
+    /// Put this term, which the agent has already followed, in the fence of a session's messages.
+    RaiseFence(SessionId, Term),
     /// Start a read barrier.
     StartBarrier,
     /// Answer a scheduler's call.
@@ -347,4 +351,6 @@ pub struct SessionViews {
     pub registered: Trie<AgentId, Confirmation>,
     /// The last report of volume usage in each live session.
     pub usage: Trie<AgentId, UsageReport>,
+    /// Whether an agent was ahead of the log at a feature level that cannot record that.
+    pub are_deletions_paused: bool,
 }

@@ -104,6 +104,8 @@ pub struct View {
     pub registered: Trie<AgentId, Confirmation>,
     /// The volume usage that connected agents have reported.
     pub usage: Trie<AgentId, UsageReport>,
+    /// Whether this leader deletes nothing, because an agent was ahead of its log.
+    pub are_deletions_paused: bool,
     /// The master that serves the read.
     pub identity: MasterIdentity,
     /// Wall time of the last election, for display.

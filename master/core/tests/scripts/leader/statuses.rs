@@ -125,6 +125,33 @@ fn maintenance_reports_the_end_of_a_task_once_it_is_confirmed() {
 }
 
 #[test]
+fn an_agent_confirms_the_end_of_a_task_while_its_machine_is_down() {
+    let (task, group) = ("launch t1 cpus:1", "group default/cpus:1 t1 cpus:1");
+    let new = level::ENDS_IN_MAINTENANCE;
+    for (level, steps, report, has_ended) in [
+        (new, task, "fence=c/1/1 applied=1 tasks=c-0000/t1:TASK_KILLED", true),
+        (new, group, "fence=c/1/1 applied=1", true),
+        (new - 1, task, "fence=c/1/1 applied=1", false),
+        (new, task, "fence=c/1/1 applied=1 tasks=c-0000/t1:TASK_KILLING", false),
+        (new, group, "fence=c/1/1 applied=1 executors=c-0000/default", false),
+        (new, task, "fence=c/1/1 applied=0", false),
+        (new, task, "fence=c/1/1 applied=2", false),
+        (new, task, "fence=c/2/1 applied=1", false),
+        (new, task, "fence=d/1/1 applied=1", false),
+    ] {
+        let mut runner = accepted(level, steps);
+        runner.told("confirm c-S0 1");
+        assert_eq!(runner.told(MAINTENANCE), "t1 TASK_UNREACHABLE");
+        let (told, state) =
+            if has_ended { ("t1 TASK_GONE", "TASK_GONE") } else { ("", "TASK_UNREACHABLE") };
+        let retry = format!("{REGISTER} {report}");
+        assert_eq!([runner.told(&retry), runner.told(&retry)], [told, ""], "{report}");
+        assert_eq!(runner.reconciled(0, "t1@c-S0"), state, "{report}");
+        assert!(runner.state.agents().all(|it| !it.presence.is_present()));
+    }
+}
+
+#[test]
 fn no_end_is_reported_after_task_lost_or_for_a_reused_id() {
     let mut runner = launched();
     runner.told("accept 1-2 c-0001 c-S0 ads cpus:1 | launch t2 cpus:1\nconfirm c-S0 2");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use resources::types::id::LogIndex;
 
 use super::Handle;
-use crate::history::{CursorExpired, Event, EventCursor, Record};
+use crate::history::{CursorExpired, CursorRefusal, Event, EventCursor, Record};
 use crate::state::operations::OperationRecord;
 use crate::state::{State, StateSnapshot};
 
@@ -48,9 +48,17 @@ impl Handle {
             let events: Vec<EventRecord> =
                 records.map(|record| EventRecord::new(state, record)).collect();
             let last = events.last().filter(|_| events.len() == PAGE_EVENTS_MAX);
-            let next = last.map_or(EventCursor::end_of(applied), |last| last.record.cursor);
+            let next = last.map_or(EventCursor::end_of(applied, state), |last| last.record.cursor);
             Ok(EventPage { events, next, oldest })
         })
+    }
+
+    /// Checks a client's cursor, and returns it with its fingerprint.
+    ///
+    /// # Errors
+    /// Fails if the client must read the state again.
+    pub fn resolve_cursor(&self, cursor: EventCursor) -> Result<EventCursor, CursorRefusal> {
+        self.shared.node.read_at(|applied, replica| replica.history().resolve(cursor, applied))
     }
 
     /// Returns the most recent events, oldest first.
@@ -91,6 +99,7 @@ fn operation(state: &State, event: &Event) -> Option<Arc<OperationRecord>> {
         | Event::FrameworkUpdated(_)
         | Event::FrameworkRemoved(_)
         | Event::ResourceLost(..)
+        | Event::ResourceAdopted(..)
         | Event::LeaseExpiring(_)
         | Event::SafeguardChanged(_)
         | Event::QuotaUpdated(..) => None,

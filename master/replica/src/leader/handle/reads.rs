@@ -34,7 +34,8 @@ impl Handle {
         self.catch_up(consistency).await?;
         let (applied, snapshot) = self.shared.node.state_snapshot();
         let term = self.shared.node.leadership().borrow().term();
-        let SessionViews { live, registered, usage } = self.shared.sessions.borrow().clone();
+        let SessionViews { live, registered, usage, are_deletions_paused } =
+            self.shared.sessions.borrow().clone();
         Ok(View {
             now: self.shared.clock.now().unwrap_or_else(|| snapshot.clock()),
             elected_at: snapshot.leader().map(|leader| leader.elected_at),
@@ -44,6 +45,7 @@ impl Handle {
             sessions: live,
             registered,
             usage,
+            are_deletions_paused,
             identity: self.shared.identity.clone(),
             leadership: self.leadership(),
         })

@@ -12,6 +12,7 @@ use std::time::Duration;
 use agent_protocol::message::{Fence, MasterMessage};
 use futures::channel::mpsc;
 use resources::operation::Operation;
+use resources::types::id::Term;
 use tokio::time::Instant;
 
 use super::agent_reader::ReadGuard;
@@ -43,6 +44,8 @@ pub(crate) struct Outboxes {
 
 struct Outbox {
     sender: mpsc::Sender<Fenced>,
+    /// The lowest term in the fence of a message.
+    term_min: Term,
     /// Stops reading the stream when the outbox is dropped.
     _read_guard: ReadGuard,
 }
@@ -54,7 +57,13 @@ impl Outboxes {
         sender: mpsc::Sender<Fenced>,
         read_guard: ReadGuard,
     ) {
-        self.by_session.insert(id, Outbox { sender, _read_guard: read_guard });
+        self.by_session.insert(id, Outbox { sender, term_min: Term(0), _read_guard: read_guard });
+    }
+
+    pub(crate) fn raise_fence(&mut self, id: SessionId, term: Term) {
+        if let Some(outbox) = self.by_session.get_mut(&id) {
+            outbox.term_min = term;
+        }
     }
 
     /// Closes a stream after its queued messages.
@@ -97,9 +106,10 @@ impl Outboxes {
         }
     }
 
-    fn enqueue(&mut self, id: SessionId, message: Fenced) -> bool {
+    fn enqueue(&mut self, id: SessionId, (mut fence, message): Fenced) -> bool {
         let Some(outbox) = self.by_session.get_mut(&id) else { return false };
-        let is_sent = outbox.sender.try_send(message);
+        fence.term = fence.term.max(outbox.term_min);
+        let is_sent = outbox.sender.try_send((fence, message));
         if let Err(error) = &is_sent {
             if error.is_full() {
                 tracing::warn!(session = %id, "agent queue is full; closing its stream");

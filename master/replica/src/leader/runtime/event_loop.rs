@@ -31,6 +31,7 @@ use crate::leader::core::{Core, Pings, Settings};
 use crate::leader::types::event::{Event, SessionViews};
 use crate::leader::types::view::{Leadership, MasterIdentity};
 use crate::machine::Replica;
+use crate::state::command::level::FIRST;
 
 /// Interval between ticks, which drive all timers.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -277,11 +278,13 @@ impl Leader {
         self.store_cluster_id();
     }
 
-    /// Returns an event if all masters support a higher feature level than the active one.
+    /// Returns an event if all masters support a higher feature level than the active one, unless
+    /// the rise is left to an operator. No release stays at the first level, so a cluster at that
+    /// level is new, whichever master formed it.
     pub(super) fn level_event(&self) -> Option<Event> {
-        let level = self.node.common_level();
-        let is_higher = level > self.node.level();
-        is_higher.then_some(Event::LevelSupported { level })
+        let (active, level) = (self.node.level(), self.node.common_level());
+        let is_automatic = active == FIRST || self.config.finishes_upgrades;
+        (is_automatic && level > active).then_some(Event::LevelSupported { level })
     }
 
     /// Returns the public addresses of all members. For a member that this master has not contacted

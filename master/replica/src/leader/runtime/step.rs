@@ -92,6 +92,7 @@ impl Leader {
                     return Some(Event::SessionClosed { session_id });
                 }
             }
+            Action::RaiseFence(session_id, term) => self.outboxes.raise_fence(session_id, term),
             Action::Close(session_id) => self.outboxes.close(session_id),
             Action::AnswerScheduler(request_id, answer) => {
                 self.waiters.answer_scheduler(request_id, answer)

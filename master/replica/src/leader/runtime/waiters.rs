@@ -135,6 +135,7 @@ impl Waiters {
             | Origin::Tasks(_)
             | Origin::Disconnects
             | Origin::MarkAway
+            | Origin::LaterTerm
             | Origin::Presence(_)
             | Origin::Unregister(_)
             | Origin::Removal(_)

@@ -86,6 +86,7 @@ impl Master {
             weights: BTreeMap::new(),
             removal: RemovalPolicy::default(),
             agent_gc: AgentGcPolicy::default(),
+            finishes_upgrades: false,
         };
         let handle = Handle::start(node.clone(), config);
         Self { node, handle }
@@ -207,6 +208,8 @@ fn registration(applied: &[Operation]) -> Registration {
         checkpoint_id: CheckpointId::parse("w1").unwrap(),
         boot_counter: 1,
         process_nonce: None,
+        seen_version: None,
+        ahead_of: None,
         transfer_scheme: None,
         features: Default::default(),
         imported: None,

@@ -142,7 +142,7 @@ async fn open(
     };
     let principal = request.principal.clone();
     let from = match start {
-        StartAt::State(_) | StartAt::Now => EventCursor::end_of(view.applied),
+        StartAt::State(_) | StartAt::Now => EventCursor::end_of(view.applied, &view.state),
         StartAt::After(cursor) => app.feed.check_cursor(cursor)?,
     };
     let subscribed = encode::subscribed(from, event_set);

@@ -128,6 +128,7 @@ fn mesos_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
         | Event::OperationUpdated(..)
         | Event::ResourcesConverted(..)
         | Event::ResourceLost(..)
+        | Event::ResourceAdopted(..)
         | Event::LeaseExpiring(_)
         | Event::SafeguardChanged(_)
         | Event::QuotaUpdated(..) => return None,
@@ -163,9 +164,13 @@ fn extension_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
                 Message { reservation_updated: Some(updated), ..event_of(Type::ReservationUpdated) }
             })
         }
-        Event::ResourceLost(agent_id, resource) => {
+        Event::ResourceLost(agent_id, resource) | Event::ResourceAdopted(agent_id, resource) => {
             let resource = Some(&**resource).filter(|resource| viewer.can_view(resource))?;
-            let updated = resources_updated(agent_id, None, iter::once(resource), iter::empty());
+            let updated = if matches!(entry.record.event, Event::ResourceLost(..)) {
+                resources_updated(agent_id, None, iter::once(resource), iter::empty())
+            } else {
+                resources_updated(agent_id, None, iter::empty(), iter::once(resource))
+            };
             Some(if resource.is_persistent_volume() {
                 Message { volume_updated: Some(updated), ..event_of(Type::VolumeUpdated) }
             } else {

@@ -88,6 +88,7 @@ fn add_resources(line: &mut Line, entry: &FeedEvent) {
             }
         }
         (Event::ResourceLost(_, lost), _) => add_change(line, slice::from_ref(&**lost), &[]),
+        (Event::ResourceAdopted(_, new), _) => add_change(line, &[], slice::from_ref(&**new)),
         (Event::SafeguardChanged(safeguard), _) => add_names(line, &safeguard.volumes),
         _ => {}
     }

@@ -55,20 +55,13 @@ impl Feed {
         Self { handle, live: Mutex::default(), limit: SubscriberLimit::new(subscribers_max) }
     }
 
-    /// Checks that all events after a cursor are still retained.
+    /// Checks that a cursor is from this history, and that all events after it are retained.
     pub(crate) fn check_cursor(&self, cursor: EventCursor) -> Result<EventCursor, ApiError> {
-        let (applied, since) = self.handle.history_range();
-        match since {
-            Some(since) if since <= cursor && cursor.index <= applied => Ok(cursor),
-            Some(since) => Err(ApiError::Gone(format!(
-                "Cursor {cursor} is outside the retained events ({since} to {applied}): subscribe \
-                 without 'after' to get the current state"
-            ))),
-            None => Err(ApiError::Gone(format!(
-                "No events are retained after cursor {cursor}: subscribe without 'after' to \
-                 get the current state"
-            ))),
-        }
+        self.handle.resolve_cursor(cursor).map_err(|refusal| {
+            ApiError::Gone(format!(
+                "Cursor {cursor} {refusal}: subscribe without 'after', and read the state again"
+            ))
+        })
     }
 
     /// Returns a window that covers `from`, provided that the history still does.
@@ -209,8 +202,7 @@ async fn follow_history(handle: Handle, shared: Arc<Shared>) {
         let last = shared.window.read().range.map(|(_, upto)| upto);
         match handle.events_after(last) {
             Ok(page) => {
-                let (upto, is_caught_up) =
-                    (page.next, page.next == EventCursor::end_of(page.next.index));
+                let (upto, is_caught_up) = (page.next, page.next.is_end_of_entry());
                 shared.append_page(&handle, page);
                 if is_caught_up {
                     handle.applied_after(upto.index).await;

@@ -54,10 +54,11 @@ fn summarize(entry: &FeedEvent) -> Option<EventSummary> {
             ("OPERATION_UPDATED", id.to_string(), detail)
         }
         Event::ResourcesConverted(..) => return None,
-        Event::ResourceLost(agent_id, resource) => {
+        Event::ResourceLost(agent_id, resource) | Event::ResourceAdopted(agent_id, resource) => {
             let is_volume = resource.is_persistent_volume();
             let kind = if is_volume { "VOLUME_UPDATED" } else { "RESERVATION_UPDATED" };
-            (kind, agent_id.to_string(), format!("-{resource}"))
+            let is_lost = matches!(entry.record.event, Event::ResourceLost(..));
+            (kind, agent_id.to_string(), format!("{}{resource}", if is_lost { '-' } else { '+' }))
         }
         Event::SafeguardChanged(safeguard) => {
             ("VOLUMES_SAFEGUARDED", safeguard.agent_id.to_string(), safeguard.to_string())

@@ -146,6 +146,11 @@ impl ApiError {
         Self::Refused { status: StatusCode::NOT_FOUND, reason, text, hint: text::NOT_FOUND_HINT }
     }
 
+    /// Returns a 409 that does not come from the state machine.
+    pub(crate) const fn conflict(text: String, hint: &'static str) -> Self {
+        Self::Refused { status: StatusCode::CONFLICT, reason: ErrorReason::Conflict, text, hint }
+    }
+
     pub(crate) fn unknown_route(path: &str) -> Self {
         Self::missing(ErrorReason::UnknownRoute, format!("Not found: {path}"))
     }

@@ -13,7 +13,7 @@ use crate::addons::services::holdings::owner;
 use crate::agents::reconcile::{Choice, unknown_processes};
 use crate::command::{Code, Effect, level};
 use crate::frameworks::tasks::{Process, Stopping};
-use crate::reservations::ownership::holds::{AgentHold, Stage};
+use crate::reservations::ownership::holds::{AgentHold, HoldCause, Stage};
 use crate::reservations::ownership::locks::LockKind;
 use crate::reservations::safeguards::volume_name;
 use crate::values::name;
@@ -34,9 +34,9 @@ fn is_unsafe(operation: &Operation) -> bool {
 }
 
 impl Agent {
-    pub(super) fn await_return(&mut self) {
+    pub(super) fn await_return(&mut self, cause: HoldCause) {
         self.ownership.holds.agent =
-            AgentHold { stage: Stage::Awaited, is_skipped: false, holds_deletions: true };
+            AgentHold { stage: Stage::Awaited, is_skipped: false, holds_deletions: true, cause };
         // The backup may date from an earlier restore.
         self.ownership.holds.rulings = PersistentMap::default();
         self.ownership.reports = PersistentMap::default();
@@ -89,12 +89,13 @@ impl Agent {
 impl State {
     /// Holds an agent that has no record although it worked for the masters before their restore.
     pub(crate) fn await_unknown(&mut self, registration: &Registration) {
+        let is_claim = registration.ahead_of.is_some() && self.is_restore_unfinished();
         let has_history = self.level >= level::RESTORE_HOLDS
-            && self.is_from_earlier_incarnation(registration)
+            && (is_claim || self.is_from_earlier_incarnation(registration))
             && registration.applied_seq > Seq(0);
         let found = self.agent_by_checkpoint(&registration.checkpoint_id).filter(|_| has_history);
         let Some(mut agent) = found.cloned() else { return };
-        agent.await_return();
+        agent.await_return(if is_claim { HoldCause::OwnClaim } else { HoldCause::Restore });
         if agent.review_reason(registration).is_some() {
             agent.status = AgentStatus::diverged();
         }
@@ -159,12 +160,18 @@ impl State {
                 Choice::Forget(_) => {}
             }
         }
+        self.confirm_restore();
         self.advance_stage(id)
     }
 
     fn advance_stage(&mut self, id: &AgentId) -> Vec<Effect> {
         // An agent that returns late reopens the restore.
-        self.addons.restore.get_or_insert(RestorePhase::Deciding);
+        let is_claim = self.agent(id).is_some_and(Agent::claims_to_be_ahead);
+        if is_claim {
+            self.addons.restore.get_or_insert(RestorePhase::Claimed);
+        } else {
+            self.confirm_restore();
+        }
         let may_discard =
             self.services().any(|it| it.rollout.is_some() || !it.discarded.is_empty());
         let entry = Stopping { launch: Seq(0), requested_at: Some(self.clock), holds: Vec::new() };
@@ -176,9 +183,12 @@ impl State {
         }
         // Even an agent that has not acted keeps this hold: restoring a volume from the trash,
         // protecting it and cancelling a purge send no order.
-        let holds_deletions =
-            may_discard || !agent.ownership.locks.is_empty() || !agent.held_deletions().is_empty();
-        agent.ownership.holds.agent = AgentHold { holds_deletions, ..AgentHold::default() };
+        let holds_deletions = is_claim
+            || may_discard
+            || !agent.ownership.locks.is_empty()
+            || !agent.held_deletions().is_empty();
+        let cause = agent.ownership.holds.agent.cause;
+        agent.ownership.holds.agent = AgentHold { holds_deletions, cause, ..AgentHold::default() };
         let stops = agent.spared_processes().map(|it| (it.clone(), entry.clone())).collect();
         self.stop_processes(id, stops)
     }

@@ -229,7 +229,7 @@ impl State {
     /// Returns all copies of each volume, during a restore.
     pub(super) fn copies(&self) -> impl Iterator<Item = Vec<VolumeCopy>> + use<> {
         let mut copies: BTreeMap<Identity, Vec<VolumeCopy>> = BTreeMap::new();
-        for agent in self.agents().take_while(|_| self.is_restore_open()) {
+        for agent in self.agents().take_while(|_| self.is_restore_unfinished()) {
             for (identity, copy) in self.copies_on(agent) {
                 copies.entry(identity).or_default().push(copy);
             }

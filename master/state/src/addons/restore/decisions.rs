@@ -13,7 +13,7 @@ use crate::addons::services::holdings::{Holdings, owner};
 use crate::agents::reconcile::ReconcileRefusal;
 use crate::command::restore::RestoreCommand;
 use crate::command::{Code, Effect, Rejection, Response, level};
-use crate::reservations::ownership::holds::{Doubt, Holds, Ruling, Stage};
+use crate::reservations::ownership::holds::{Doubt, HoldCause, Holds, Ruling, Stage};
 use crate::reservations::ownership::locks::LockKind;
 use crate::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
 use crate::{Agent, Moment, State};
@@ -44,7 +44,7 @@ impl Agent {
 
     /// Rejects a new move while the agent's copies may be outdated or cannot be deleted.
     pub(crate) fn check_no_holds(&self) -> Result<(), Rejection> {
-        if self.has_holds() {
+        if self.has_holds() && self.ownership.holds.agent.cause != HoldCause::OtherClaim {
             return Err(refusal(&self.id, Code::RestoreUnfinished));
         }
         Ok(())
@@ -59,7 +59,7 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let effects = match command {
             RestoreCommand::Keep { agent_id, volume } => self.keep_copy(now, agent_id, volume)?,
-            RestoreCommand::Finish { .. } if !self.is_restore_open() => Vec::new(),
+            RestoreCommand::Finish { .. } if !self.is_restore_unfinished() => Vec::new(),
             RestoreCommand::Finish { is_forced } => {
                 // Stamps may have waited for an agent that is now skipped.
                 let mut draft = self.clone();

@@ -159,6 +159,9 @@ impl State {
         if is_withheld {
             return Some(StartHold::CopyInDoubt);
         }
+        if !self.is_restore_open() {
+            return None;
+        }
         if definition.volumes.is_empty() {
             let is_own = |it: &Process| match it {
                 Process::Task(name) => {

@@ -14,6 +14,7 @@
 //! | pending orders, stops of unknown tasks | `Agent::review_reason` | the agent is reconciled |
 //!
 //! - `agents.rs`: an agent's return and reconciliation
+//! - `rollback.rs`: agents show that the masters went back in time, which sets fewer holds
 //! - `stamps.rs`: stores the agents' stamps of their copies
 //! - `copies.rs`: finds the volumes whose current copy is in doubt
 //! - `copy_state.rs`: the state of a copy, by the records and these doubts
@@ -25,6 +26,7 @@ mod copies;
 mod copy_state;
 mod decisions;
 mod instances;
+mod rollback;
 mod stamps;
 
 use std::collections::BTreeMap;
@@ -37,9 +39,10 @@ use serde::{Deserialize, Serialize};
 
 pub use self::copies::{Condition, Conflict, VolumeCopy};
 pub use self::instances::StartHold;
+pub use self::rollback::Evidence;
 use super::services::{Lifecycle, TRASH_GRACE};
 use crate::command::{CommandKind, Effect, level};
-use crate::reservations::ownership::holds::{Holds, Ruling, Stage};
+use crate::reservations::ownership::holds::{HoldCause, Holds, Ruling, Stage};
 use crate::reservations::safeguards::{Safeguard, VolumeName, volume_name};
 use crate::{Activation, Agent, AgentStatus, Moment, State};
 
@@ -50,6 +53,8 @@ pub(crate) enum RestorePhase {
     Collecting,
     /// All known agents have reported.
     Deciding,
+    /// An agent says that the masters went back in time, and no operator has confirmed that.
+    Claimed,
 }
 
 impl Agent {
@@ -62,7 +67,7 @@ impl Agent {
             }
             Stage::Current => false,
         };
-        is_missing && !self.ownership.holds.agent.is_skipped
+        is_missing && !self.ownership.holds.agent.is_skipped && !self.claims_to_be_ahead()
     }
 
     /// Puts a volume in the trash, unless it is protected or there for longer already.
@@ -83,6 +88,7 @@ impl State {
     /// Marks the state as restored, and sets all holds. It runs offline, on each master alike.
     pub fn mark_restored(&mut self) {
         self.is_restored = true;
+        self.addons.lost_terms.clear();
         // These membership changes concerned the masters of the old cluster.
         self.cluster.member_operations = PersistentMap::default();
         self.cluster.elections = Arc::new(self.cluster.elections.restored());
@@ -93,7 +99,7 @@ impl State {
         let backup = self.snapshot();
         for old in backup.agents() {
             let Some(agent) = self.agent_mut(&old.id) else { continue };
-            agent.await_return();
+            agent.await_return(HoldCause::Restore);
             // A recorded difference is outdated too, so the agent must send its total again.
             if agent.status != AgentStatus::Registered {
                 agent.status = AgentStatus::diverged();
@@ -126,6 +132,12 @@ impl State {
     /// Returns whether the masters were restored or recovered, and no operator has finished that.
     #[must_use]
     pub const fn is_restore_open(&self) -> bool {
+        matches!(self.addons.restore, Some(RestorePhase::Collecting | RestorePhase::Deciding))
+    }
+
+    /// Like `is_restore_open`, but includes a restore that rests only on agents' claims.
+    #[must_use]
+    pub const fn is_restore_unfinished(&self) -> bool {
         self.addons.restore.is_some()
     }
 
@@ -148,20 +160,21 @@ impl State {
                 | CommandKind::Backup(_)
                 | CommandKind::Restore(_)
         );
-        if !self.is_restore_open() || !may_change_copies {
+        if !self.is_restore_unfinished() || !may_change_copies {
             return Vec::new();
         }
-        let is_collecting = self.agents().any(Agent::is_unreported);
-        let mut effects = if is_collecting { Vec::new() } else { self.settle_copies(now) };
+        let may_settle = self.is_restore_open() && !self.agents().any(Agent::is_unreported);
+        let mut effects = if may_settle { self.settle_copies(now) } else { Vec::new() };
         effects.extend(self.update_withheld());
         effects
     }
 
     /// Withholds the volumes that may be outdated, and releases the others. Visits every agent.
     fn update_withheld(&mut self) -> Vec<Effect> {
-        let is_collecting = self.agents().any(Agent::is_unreported);
+        let is_confirmed = self.is_restore_open();
+        let is_collecting = is_confirmed && self.agents().any(Agent::is_unreported);
         let phase = if is_collecting { RestorePhase::Collecting } else { RestorePhase::Deciding };
-        if self.addons.restore.replace(phase) == Some(phase) && is_collecting {
+        if is_confirmed && self.addons.restore.replace(phase) == Some(phase) && is_collecting {
             return Vec::new();
         }
         let (before, mut effects) = (self.snapshot(), Vec::new());
@@ -172,7 +185,9 @@ impl State {
             }
         }
         for old in before.agents() {
-            let doubts = in_conflict.remove(&old.id).unwrap_or_default();
+            let doubts = in_conflict.remove(&old.id);
+            let doubts =
+                doubts.filter(|_| is_confirmed || old.claims_to_be_ahead()).unwrap_or_default();
             let withheld = if is_collecting {
                 old.total.volumes().filter_map(volume_name).map(|name| (name, ())).collect()
             } else {

@@ -16,7 +16,7 @@ use crate::{Agent, AgentStatus, State};
 impl State {
     /// Stores the stamps of a registration in the agent's new record, if a restore needs them.
     pub(crate) fn store_reports(&self, agent: &mut Agent, registration: &Registration) {
-        let is_needed = self.is_restore_open()
+        let is_needed = self.is_restore_unfinished()
             || agent.restore_stage() != Stage::Current
             || self.needs_reports(agent);
         // A disk that was rolled back has forgotten uses of its copies.

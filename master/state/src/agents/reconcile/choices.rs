@@ -93,6 +93,7 @@ impl State {
             return Err(refuse(ReconcileRefusal::InUse { objects }));
         }
         // The agent must learn its new sequence number, or send its total for the next round.
+        // The event history reports the choices at this position among the effects.
         effects.push(Effect::Resync(agent_id.clone()));
         // Orders can be numbered only once both sides agree on the sequence.
         if is_in_sync {

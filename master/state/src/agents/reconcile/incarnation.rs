@@ -32,14 +32,19 @@ impl State {
         self.level >= level::HARDENING || self.is_from_earlier_incarnation(registration)
     }
 
+    /// Returns the number in an agent id of this cluster.
+    pub(crate) fn agent_number(&self, id: &AgentId) -> Option<u64> {
+        let prefix = format!("{}-S", self.cluster_id.as_ref()?);
+        id.as_str().strip_prefix(&prefix)?.parse().ok()
+    }
+
     /// Returns the id that an unknown agent had in the lost part of the log, if it is still free.
     /// Advances the id counter past it.
     pub(crate) fn former_id(&mut self, registration: &Registration) -> Option<AgentId> {
         let was_lost =
             self.is_from_earlier_incarnation(registration) || registration.applied_seq > Seq(0);
         let id = registration.agent_id.clone().filter(|_| was_lost)?;
-        let prefix = format!("{}-S", self.cluster_id.as_ref()?);
-        let number: u64 = id.as_str().strip_prefix(&prefix)?.parse().ok()?;
+        let number = self.agent_number(&id)?;
         if self.is_agent_id_taken(&id) {
             return None;
         }

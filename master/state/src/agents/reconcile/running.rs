@@ -8,7 +8,7 @@ use resources::types::id::{AgentId, FrameworkId, Seq, TaskId};
 
 use crate::agents::Agent;
 use crate::command::{Code, Effect, level};
-use crate::frameworks::tasks::{Process, Stopping, TaskName};
+use crate::frameworks::tasks::{Process, Stopping, TaskName, dedup_capacity_changes};
 use crate::{Moment, State};
 
 /// The difference between an agent's reported processes and the log.
@@ -167,6 +167,30 @@ impl State {
             effects.extend(self.confirm_stopped(agent_id, process, TaskState::Gone, now.wall));
         }
         effects
+    }
+
+    /// Ends the stopping processes that an agent no longer runs, although its registration is
+    /// refused because its machine is down. The agent retries, so slow kills are confirmed too.
+    pub(crate) fn confirm_ends_in_maintenance(
+        &mut self,
+        now: Moment,
+        registration: &Registration,
+    ) -> Vec<Effect> {
+        let is_same_history = registration.fence.as_ref().is_some_and(|it| {
+            Some(&it.cluster_id) == self.cluster_id() && it.incarnation == self.incarnation()
+        });
+        // An old copy of the work directory, or one on another host, omits tasks that still run.
+        let agent = self.agent_by_checkpoint(&registration.checkpoint_id).filter(|it| {
+            is_same_history
+                && self.reports_in_maintenance(it)
+                && (&it.info.hostname, &it.info.host)
+                    == (&registration.info.hostname, &registration.info.host)
+                && (it.confirmed_seq..=it.last_issued()).contains(&registration.applied_seq)
+        });
+        let Some(agent) = agent else { return Vec::new() };
+        let (id, stopped) = (agent.id.clone(), ProcessDiff::new(self, agent, registration).stopped);
+        let confirm = |process| self.confirm_stopped(&id, &process, TaskState::Gone, now.wall);
+        dedup_capacity_changes(stopped.into_iter().flat_map(confirm).collect())
     }
 
     /// Records the reported processes that the log does not know, for example those launched after

@@ -160,6 +160,7 @@ pub enum Code {
     AgentUnreconciled,
     CopyUnchosen(Role, VolumeId),
     CopyIncomplete(Role, VolumeId),
+    RolledBack(String),
     // Members
     MemberStepSkipped(MemberStep, String),
     TooManyMembers(u32, u32),

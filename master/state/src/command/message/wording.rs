@@ -91,6 +91,10 @@ pub(super) fn sentence(code: &Code) -> String {
         CopyUnchosen(role, id) => {
             format!("choose the current copy of {role}/{id} with `holdfast restore keep`")
         }
+        RolledBack(host) => format!(
+            "the agent on {host} is ahead of the log, so the masters have opened a restore; see \
+             `holdfast restore status`"
+        ),
         CopyIncomplete(role, id) => format!("a move left its copy of {role}/{id} incomplete"),
         _ => frozen::sentence(code, Message::to_string).unwrap_or_default(),
     }

@@ -41,6 +41,9 @@ impl State {
             _ if agent.may_still_run(name) => {
                 (TaskState::Unreachable, "its agent has not confirmed its end")
             }
+            _ if self.reports_in_maintenance(agent) && !self.may_be_outdated() => {
+                (TaskState::Gone, "its agent does not run this task")
+            }
             Presence::Unregistered { .. } => unknown,
             Presence::Present | Presence::Away(_) => {
                 (TaskState::Gone, "its agent does not run this task")

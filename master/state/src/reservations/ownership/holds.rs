@@ -21,6 +21,24 @@ pub enum Stage {
     Current,
 }
 
+/// Why an agent has holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum HoldCause {
+    /// An operator has restored the masters, or confirmed that they went back in time.
+    #[default]
+    Restore,
+    /// It says that it is ahead of the log.
+    OwnClaim,
+    /// Another agent says so, which only delays deletions here.
+    OtherClaim,
+}
+
+impl HoldCause {
+    fn is_restore(&self) -> bool {
+        *self == Self::Restore
+    }
+}
+
 /// The holds on an agent as a whole.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AgentHold {
@@ -29,6 +47,8 @@ pub(crate) struct AgentHold {
     pub(crate) is_skipped: bool,
     /// Whether the trash, leases, purges and ended moves remove nothing.
     pub(crate) holds_deletions: bool,
+    #[serde(default, skip_serializing_if = "HoldCause::is_restore")]
+    pub(crate) cause: HoldCause,
 }
 
 /// Why restored masters take none of a volume's copies for the current one.

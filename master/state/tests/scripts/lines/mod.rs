@@ -14,6 +14,7 @@
 //! reconcile AGENT applied=SEQ holds=LIST [adopt=LIST] [forget=LIST] [recreate=LIST]
 //! incarnation NUMBER
 //! safeguard AGENT protect|unprotect|restore|trash LIST [for=SECONDS]
+//! finish-restore
 //! empty AGENT OP ROLE/VOLUME until=SECONDS
 //! quota ROLE [guarantee=LIST] [limit=LIST] | ROLE … [force=yes] [prior=without|with]
 //! weigh ROLE:WEIGHT … · guard ROLE · unguard ROLE
@@ -48,6 +49,7 @@ use std::time::Duration;
 use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::{AgentInfo, Domain, Fence, OrderResult, Outcome, Registration};
 use agent_protocol::transfer::Scheme;
+use resources::cluster::capability::Features;
 use resources::cluster::machine::{MachineId, Unavailability, Window};
 use resources::cluster::quota::{Quota, QuotaConfig};
 use resources::operation::Operation;
@@ -64,6 +66,7 @@ use master_state::cluster::maintenance::MaintenanceUpdate;
 use master_state::cluster::quota::{QuotaPrecondition, QuotaUpdate};
 use master_state::cluster::rules::Rule;
 use master_state::cluster::weights::WeightUpdate;
+use master_state::command::restore::RestoreCommand;
 use master_state::command::{Command, CommandKind, IdempotencyKey, SourceAddr};
 use master_state::operations::transactions::{Member, TransactionId};
 use master_state::reservations::owner_guard::GuardUpdate;
@@ -266,6 +269,7 @@ fn kind(line: &Line<'_>) -> CommandKind {
             until: Timestamp::from_nanos(line.number("until", 0) * 1_000_000_000),
         },
         "raise" => CommandKind::RaiseLevel { level: word(1).parse().unwrap() },
+        "finish-restore" => CommandKind::Restore(RestoreCommand::Finish { is_forced: false }),
         "incarnation" => {
             CommandKind::NewIncarnation { incarnation: Incarnation(word(1).parse().unwrap()) }
         }
@@ -337,7 +341,9 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         checkpoint_id: CheckpointId::parse(work_dir).unwrap(),
         boot_counter: line.number("boot", 1),
         transfer_scheme: line.named.get("transfers").map(|_| Scheme::Http),
-        features: Default::default(),
+        features: line.named.get("seen").map_or(Features::NONE, |_| Features::POSITIONS),
+        seen_version: line.named.get("seen").map(|text| text.parse().unwrap()),
+        ahead_of: line.named.get("ahead").map(|text| Term(text.parse().unwrap())),
         copies: Vec::new(),
         process_nonce: line.named.get("nonce").map(|text| text.parse().unwrap()),
         agent_id: line.named.get("id").map(|id| AgentId::parse(*id).unwrap()),

@@ -7,12 +7,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use edge::address::Address;
+use raft::WorkDir;
 use schema::{MasterFiles, routes};
-use tls::join::{JoinToken, Leaf, Subject};
+use tls::join::{Authorities, JoinToken, Leaf, Subject, generate_key};
 use toml::{Table, Value};
 use toml_edit::{DocumentMut, value};
 
-use super::{Identity, Joined, Session, allow_for_nat, pending_key, read, refused};
+use super::{Identity, Joined, SYSTEM_DIR, Session, allow_for_nat, pending_key, read, refused};
 use crate::cli::commands::init::authority::Authority;
 use crate::cli::commands::init::configs::{self, Paths, SECRETS_KEY};
 use crate::cli::commands::init::directory::Directory;
@@ -32,11 +33,7 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
     let marker = format!("# It has joined with the token {}.\n", token.id());
     let old = read(&flags.out, CONFIG, |text| Ok((own_flags(text)?, text.contains(&marker))))?;
     let (old, is_done) = old.unwrap_or_default();
-    let work_dir = match old.get("work-dir").and_then(Value::as_str) {
-        Some(own) => PathBuf::from(own),
-        None if session.is_system() => "/var/lib/holdfast/master".into(),
-        None => std::path::absolute(flags.out.join("master-data")).map_err(refused)?,
-    };
+    let work_dir = work_dir(&flags.out, &old)?;
     let port = flags.port.unwrap_or(flags.address.port);
     if port > PORT_MAX {
         return Err(Failure::Usage(format!("join: a master's port must be at most {PORT_MAX}")));
@@ -44,10 +41,12 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
     let dir = if is_done {
         Directory::open(&flags.out)?
     } else {
-        if raft::is_initialised(&work_dir) {
+        let has_data = WorkDir(&work_dir).has_data();
+        let has_data = has_data.map_err(|it| refused(format!("{it}; stop this host's master")))?;
+        let trusted = read(&flags.out, "master/ca.pem", Authorities::parse)?;
+        if has_data && !trusted.is_some_and(|it| it.overlaps(&session.authorities)) {
             return Err(refused(format!(
-                "{} has the data of a master; to reuse this host, stop that master and empty the \
-                 directory",
+                "{} has the data of a master that may be of another cluster; move the data away",
                 work_dir.display()
             )));
         }
@@ -55,6 +54,9 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
             session.exchange((Kind::Master, token), Identity::default(), routes::join_master);
         let (joined, key) = exchange.await?;
         let mut dir = Directory::create(&flags.out)?;
+        if let Some(old) = WorkDir(&work_dir).set_aside().map_err(refused)? {
+            anstream::eprintln!("the earlier master's data is now in {}", old.display());
+        }
         write_files(&mut dir, &joined, &key, &token.id())?;
         let paths = Paths { files: dir.path("master"), work_dir: work_dir.display().to_string() };
         let text = config(&joined, port, &paths, old).map_err(refused)?;
@@ -62,10 +64,43 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
         dir
     };
     dir.remove(&pending_key(Kind::Master))?;
-    if session.is_system() {
-        set_owner(&dir, &work_dir)?;
+    set_owner(&dir, &work_dir)?;
+    if !raft::is_initialised(&work_dir) {
+        WorkDir(&work_dir).unblock().map_err(refused)?;
     }
     describe(session, &dir)
+}
+
+fn work_dir(out: &Path, old: &Table) -> Result<PathBuf, Failure> {
+    match old.get("work-dir").and_then(Value::as_str) {
+        Some(own) => Ok(PathBuf::from(own)),
+        None if out == Path::new(SYSTEM_DIR) => Ok("/var/lib/holdfast/master".into()),
+        None => std::path::absolute(out.join("master-data")).map_err(refused),
+    }
+}
+
+/// Writes the same files for a master that is restored on a new machine.
+pub(crate) fn install(file: &Path, saved: &MasterFiles, port: u16) -> Result<(), Failure> {
+    let file = std::path::absolute(file).map_err(refused)?;
+    let parts = file.parent().zip(file.file_name().and_then(|it| it.to_str()));
+    let (out, name) =
+        parts.ok_or_else(|| Failure::Usage("--config: expected a file".to_owned()))?;
+    let old = read(out, name, own_flags)?.unwrap_or_default();
+    let work_dir = work_dir(out, &old)?;
+    let has_data = WorkDir(&work_dir).has_data();
+    let has_data = has_data.map_err(|it| Failure::Refused(format!("{it}; stop the master")))?;
+    // The same id means that this command is being repeated.
+    if has_data && old.get("id").and_then(Value::as_integer) != saved.id.try_into().ok() {
+        return Err(Failure::Refused(format!(
+            "{} has a master's data, so this host has its keys too; leave out --keys and --host",
+            work_dir.display()
+        )));
+    }
+    let (mut dir, key) = (Directory::create(out)?, generate_key().map_err(refused)?);
+    write_files(&mut dir, saved, &key, &format!("restore-{:08x}", rand::random::<u32>()))?;
+    let paths = Paths { files: dir.path("master"), work_dir: work_dir.display().to_string() };
+    dir.write(name, &config(saved, port, &paths, old).map_err(refused)?)?;
+    set_owner(&dir, &work_dir)
 }
 
 fn describe(session: &Session<'_>, dir: &Directory) -> Result<Joined, Failure> {
@@ -159,7 +194,9 @@ fn config(joined: &MasterFiles, port: u16, paths: &Paths, old: Table) -> Result<
 fn set_owner(dir: &Directory, work_dir: &Path) -> Result<(), Failure> {
     let succeeds =
         |it: &mut Command| it.stdout(Stdio::null()).status().is_ok_and(|it| it.success());
-    if !rustix::process::geteuid().is_root() {
+    let is_system =
+        Path::new(SYSTEM_DIR).canonicalize().is_ok_and(|it| it == Path::new(&dir.path("")));
+    if !is_system || !rustix::process::geteuid().is_root() {
         return Ok(());
     }
     if !succeeds(Command::new("id").arg(USER).stderr(Stdio::null())) {
@@ -168,11 +205,13 @@ fn set_owner(dir: &Directory, work_dir: &Path) -> Result<(), Failure> {
     }
     let mut chown = Command::new("chown");
     chown.args(["-R", &format!("{USER}:"), &dir.path("master"), &dir.path(CONFIG)]);
-    chown.args(work_dir.metadata().is_ok_and(|it| it.uid() == 0).then_some(work_dir));
-    if succeeds(&mut chown) {
-        return Ok(());
+    if !succeeds(&mut chown) {
+        let text = format!("cannot give the files to the user {USER}; repeat this command");
+        return Err(refused(text));
     }
-    Err(refused(format!("cannot give the files to the user {USER}; repeat this command")))
+    let owner = std::fs::metadata(dir.path("master")).map_err(refused)?;
+    let existing = work_dir.exists().then_some(WorkDir(work_dir));
+    existing.map_or(Ok(()), |it| it.set_owner((owner.uid(), owner.gid()))).map_err(refused)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! - `master.rs`: a master's files
 
 mod agent;
-mod master;
+pub(crate) mod master;
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};

@@ -20,6 +20,10 @@ impl Core {
     ) -> Vec<Action> {
         match origin {
             Origin::Internal | Origin::TermStart => Vec::new(),
+            Origin::LaterTerm => {
+                self.sessions.term_check_ended(true);
+                Vec::new()
+            }
             Origin::Session(id) => self.sessions.registration_decided(state, id, response, now),
             Origin::Report(agent_id) => {
                 self.sessions.report_decided(state, &agent_id, &response);
@@ -70,6 +74,10 @@ impl Core {
             Origin::Internal | Origin::Unregister(_) => Vec::new(),
             Origin::TermStart => {
                 self.term_start_failed();
+                Vec::new()
+            }
+            Origin::LaterTerm => {
+                self.sessions.term_check_ended(false);
                 Vec::new()
             }
             Origin::Session(id) => self.sessions.registration_undecided(id),

@@ -82,6 +82,8 @@ fn registration(number: usize) -> Registration {
         checkpoint_id: CheckpointId::parse(format!("w{number}")).unwrap(),
         boot_counter: 1,
         process_nonce: None,
+        seen_version: None,
+        ahead_of: None,
         transfer_scheme: None,
         features: Default::default(),
         imported: None,

@@ -2,6 +2,7 @@
 //! reported. All state here is soft and ends with the term.
 //!
 //! - `registration.rs`: fencing and registration of a new session
+//! - `rollback.rs`: agents that are ahead of masters that went back in time
 //! - `duplicates.rs`: two processes with the same work directory
 //! - `backoff.rs`: retry delays for rejected registrations
 //! - `pings.rs`: health checks
@@ -15,6 +16,7 @@ mod heartbeats;
 mod pings;
 mod registration;
 mod reports;
+mod rollback;
 mod stamping;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +35,7 @@ use self::duplicates::{Peer, Probe};
 use self::heartbeats::Deadlines;
 pub use self::pings::Pings;
 use self::reports::Reports;
+use self::rollback::{Position, TermCheck};
 use self::stamping::stamped_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionViews};
 use crate::state::State;
@@ -66,8 +69,7 @@ pub(crate) struct Sessions {
     retry_schedule: RetrySchedule,
     /// The masters' public addresses, as last sent to the agents.
     masters: Vec<String>,
-    /// Whether this term has raised the alarm about agents that followed a later term.
-    has_reported_later_term: bool,
+    term_check: TermCheck,
 }
 
 /// The part of an agent message that the core still has to handle.
@@ -106,6 +108,7 @@ struct Session {
     deferred: Vec<Instruction>,
     /// Whether an alarm was raised about a second process on its work directory.
     has_reported_duplicate: bool,
+    position: Position,
 }
 
 /// A session whose agent is registered.
@@ -141,7 +144,7 @@ impl Sessions {
             registering: BTreeSet::new(),
             retry_schedule: RetrySchedule::new(),
             masters: Vec::new(),
-            has_reported_later_term: false,
+            term_check: TermCheck::Unchecked,
         }
     }
 
@@ -171,6 +174,7 @@ impl Sessions {
             live: None,
             deferred: Vec::new(),
             has_reported_duplicate: false,
+            position: Position::default(),
         };
         self.by_id.insert(id, Box::new(session));
     }
@@ -214,7 +218,7 @@ impl Sessions {
         self.registering.clear();
         self.by_checkpoint.clear();
         self.masters.clear();
-        self.has_reported_later_term = false;
+        self.term_check = TermCheck::Unchecked;
         self.reports = Reports::default();
         self.revision += 1;
         ids.into_iter().map(Action::Close).collect()
@@ -223,6 +227,7 @@ impl Sessions {
     /// Clears the set of agents seen in this term.
     pub(super) fn clear_registered(&mut self) {
         self.views.registered = Trie::default();
+        self.views.are_deletions_paused = false;
         self.deadlines = Deadlines::default();
         self.revision += 1;
     }

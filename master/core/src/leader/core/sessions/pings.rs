@@ -27,6 +27,11 @@ impl LiveSession {
 }
 
 impl Sessions {
+    /// Returns the time within which an agent gives up on a silent leader.
+    pub(crate) const fn ping_timeout(&self) -> Duration {
+        self.ping_settings.interval.saturating_mul(self.ping_settings.missed_max.saturating_add(1))
+    }
+
     /// Pings the sessions that are due and closes those that missed too many pings.
     pub(crate) fn ping(&mut self, now: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();

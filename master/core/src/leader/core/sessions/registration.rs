@@ -10,6 +10,7 @@ use resources::types::id::{AgentId, Seq, Term};
 use resources::types::time::Timestamp;
 
 use super::backoff::{REGISTRATIONS_IN_FLIGHT_MAX, RetryAdvice};
+use super::rollback::Position;
 use super::stamping::stamped_messages;
 use super::{LiveSession, Peer, Sessions};
 use crate::leader::core::RETRY_AFTER;
@@ -47,12 +48,10 @@ impl Sessions {
                 && fence.incarnation == state.incarnation()
                 && fence.term > term
         };
-        if let Some(fence) = registration.fence.as_ref().filter(is_later) {
-            let reason =
-                format!("this master leads term {term}, but the agent has seen a later term");
-            let mut actions = self.reject(id, reason, RetryAdvice::LATER);
-            actions.extend(self.report_later_term(term, fence.term));
-            return actions;
+        let later = registration.fence.as_ref().filter(is_later).map(|fence| fence.term);
+        session.position = Position::new(term, later, &registration);
+        if let Some(later) = later.filter(|it| !self.admits_later_term(state, *it)) {
+            return self.reject_later_term(id, term, later);
         }
         if state.is_restored() {
             // The agent may be ahead of the restored log, so the new incarnation must be applied
@@ -65,67 +64,63 @@ impl Sessions {
         }
         if registration.info.domain.is_some() && state.level() < level::DOMAINS {
             // An older master would drop the domain when it applies the registration.
-            let reason = "--domain can be recorded once every master has answered and is upgraded";
+            let reason = "--domain can be recorded after `holdfast upgrade finish`";
             return self.reject(id, reason.to_owned(), RetryAdvice::LATER);
         }
         normalize_disks(state, &mut registration);
-        drop_needless_stamps(state, &mut registration);
         let peer = Peer::new(&registration);
         let mut actions = match self.resolve_duplicate(state, id, &peer, now) {
             ControlFlow::Break(actions) => return actions,
             ControlFlow::Continue(actions) => actions,
         };
         actions.extend(self.take_over(id, peer));
+        actions.extend(self.note_evidence(state, term, &mut registration));
+        drop_needless_stamps(state, &mut registration);
+        let is_ahead = later.is_some() || registration.ahead_of.is_some();
         actions.extend(match compare(state, &registration) {
             // An unchanged agent needs no log entry, which keeps failover cheap.
-            Comparison::Unchanged { agent_id, sync_status } => {
+            Comparison::Unchanged { agent_id, sync_status } if !is_ahead => {
                 self.go_live(state, id, agent_id, sync_status, now)
             }
-            Comparison::Confirm { agent_id, upto, exceptions } => {
+            Comparison::Confirm { agent_id, upto, exceptions } if !is_ahead => {
                 self.report(agent_id.clone(), upto, exceptions);
                 self.go_live(state, id, agent_id, SyncStatus::InSync, now)
             }
             // Rejections also go through the log: this master may have been deposed.
-            comparison @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
-                pack_unavailable(state, &mut registration, &comparison);
-                let Some(registration) = with_compatible_digest(state, registration, &comparison)
-                else {
-                    let reason = "its large total differs from the log, which can be recorded \
-                                  once every master has answered and is upgraded";
-                    actions.extend(self.reject(id, reason.to_owned(), RetryAdvice::LATER));
-                    return actions;
-                };
-                let session = self.by_id.get(&id);
-                let Some(session) = session else { return actions };
-                if self.registering.len() >= REGISTRATIONS_IN_FLIGHT_MAX {
-                    let advice = self.retry_schedule.next(now);
-                    let reason = "too many agents are registering at once".to_owned();
-                    actions.extend(self.reject(id, reason, advice));
-                    return actions;
-                }
-                self.registering.insert(id);
-                let (principal, source) = (session.principal.clone(), session.address.clone());
-                let proposal = Proposal::Register { principal, source, registration };
-                vec![Action::Propose(Origin::Session(id), proposal)]
+            comparison @ (Comparison::Admit
+            | Comparison::Unchanged { .. }
+            | Comparison::Confirm { .. }
+            | Comparison::Change(_)
+            | Comparison::Refuse(_)) => {
+                self.propose_registration(state, id, registration, &comparison, now)
             }
         });
         actions
     }
 
-    /// Raises one alarm per term about an agent that has followed a later term. Usually this
-    /// master was deposed, and then the proposal never commits. If it does, a quorum has forgotten
-    /// that later term.
-    fn report_later_term(&mut self, own_term: Term, agent_term: Term) -> Option<Action> {
-        if std::mem::replace(&mut self.has_reported_later_term, true) {
-            return None;
+    fn propose_registration(
+        &mut self,
+        state: &State,
+        id: SessionId,
+        mut registration: Box<Registration>,
+        comparison: &Comparison,
+        now: Timestamp,
+    ) -> Vec<Action> {
+        pack_unavailable(state, &mut registration, comparison);
+        let Some(registration) = with_compatible_digest(state, registration, comparison) else {
+            let reason = "its large total differs from the log, which can be recorded \
+                          after `holdfast upgrade finish`";
+            return self.reject(id, reason.to_owned(), RetryAdvice::LATER);
+        };
+        let Some(session) = self.by_id.get(&id) else { return Vec::new() };
+        if self.registering.len() >= REGISTRATIONS_IN_FLIGHT_MAX {
+            let advice = self.retry_schedule.next(now);
+            return self.reject(id, "too many agents are registering at once".to_owned(), advice);
         }
-        let text = format!(
-            "an agent has followed term {agent_term} and the masters are at term {own_term}: they \
-             run on old copies of their disks. Put the newer disks back. Otherwise transfer \
-             leadership or restart the leader until the term is {agent_term}: the agent can \
-             then be reconciled"
-        );
-        Some(Action::Propose(Origin::Internal, Proposal::RaiseAlarm { agent_id: None, text }))
+        self.registering.insert(id);
+        let (principal, source) = (session.principal.clone(), session.address.clone());
+        let proposal = Proposal::Register { principal, source, registration };
+        vec![Action::Propose(Origin::Session(id), proposal)]
     }
 
     /// Makes this session the owner of its work directory. Closes the old session and drops its
@@ -151,10 +146,10 @@ impl Sessions {
         now: Timestamp,
     ) -> Vec<Action> {
         self.registering.remove(&id);
-        if !self.is_open(id) {
-            return Vec::new();
-        }
-        match response {
+        let Some(session) = self.by_id.get(&id) else { return Vec::new() };
+        // The commit shows that no successor was elected before the agent sent its fence.
+        let raise = session.position.later_term.map(|term| Action::RaiseFence(id, term));
+        let actions = match response {
             Response::Registered { agent_id, sync_status } => {
                 self.go_live(state, id, agent_id, sync_status, now)
             }
@@ -179,7 +174,8 @@ impl Sessions {
             | Response::AcceptApplied { .. } => {
                 vec![self.close(id)]
             }
-        }
+        };
+        raise.into_iter().chain(actions).collect()
     }
 
     /// Closes the session of a registration that was not decided. The agent retries.
@@ -210,7 +206,8 @@ impl Sessions {
             pongs_received: 0,
             probes: Vec::new(),
         });
-        let mut messages = cancellations(state, &agent_id, &orders);
+        let mut messages = Vec::from_iter(session.position.update(agent));
+        messages.extend(cancellations(state, &agent_id, &orders));
         messages.push(MasterMessage::Welcome {
             agent_id: agent_id.clone(),
             ping_interval: self.ping_settings.interval,
@@ -254,7 +251,7 @@ impl Sessions {
 fn prepare_import(state: &State, registration: &mut Registration) -> Result<(), &'static str> {
     let Some(imported) = &mut registration.imported else { return Ok(()) };
     if state.level() < level::MESOS_IMPORT {
-        return Err("an agent from Mesos can join once every master has answered and is upgraded");
+        return Err("an agent from Mesos can join after `holdfast upgrade finish`");
     }
     if encoded_bytes(&*imported) > IMPORTED_BYTES_MAX {
         imported.clear();
@@ -320,7 +317,8 @@ fn normalize_disks(state: &State, registration: &mut Registration) {
 /// Keeps the stamps out of the log unless a restore needs them. They change with each launch.
 fn drop_needless_stamps(state: &State, registration: &mut Registration) {
     let is_needed = || {
-        state.is_restore_open()
+        state.is_restore_unfinished()
+            || registration.ahead_of.is_some()
             || state.is_from_earlier_incarnation(registration)
             || state
                 .agent_by_checkpoint(&registration.checkpoint_id)

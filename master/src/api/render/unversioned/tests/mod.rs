@@ -50,6 +50,7 @@ fn view_of(state: &State) -> View {
         sessions: Trie::default(),
         registered: Trie::default(),
         usage: Trie::default(),
+        are_deletions_paused: false,
         identity: MasterIdentity {
             id: MasterId(1),
             advertise: "127.0.0.1:5050".to_owned(),
@@ -71,6 +72,8 @@ fn state() -> State {
         boot_counter: 1,
         copies: Vec::new(),
         process_nonce: None,
+        seen_version: None,
+        ahead_of: None,
         transfer_scheme: None,
         features: Default::default(),
         imported: None,

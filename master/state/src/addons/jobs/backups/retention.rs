@@ -52,7 +52,7 @@ impl State {
     /// Returns the backups of a job's instance that its service may remove, newest first.
     fn prunable(&self, job: &Job) -> Vec<Arc<Backup>> {
         // Restored masters may have an outdated `keep`.
-        let service = self.service_of_job(job).ok().filter(|_| !self.is_restore_open());
+        let service = self.service_of_job(job).ok().filter(|_| !self.is_restore_unfinished());
         let Some(service) = service else { return Vec::new() };
         let target = service.definition.backup.as_ref().map(|policy| &policy.to);
         let catalog = self.catalog(&job.role, &job.service, job.index).into_iter();

@@ -1,20 +1,24 @@
-//! `holdfast snapshot save|inspect|verify|restore`: backups. Only `save` and `inspect --agents`
-//! need a running cluster.
+//! `holdfast snapshot save|keys|inspect|verify|restore`: the masters' backups. Only `save`, `keys`
+//! and `inspect --agents` need a running cluster.
+//!
+//! - `restore.rs`: restores one master
+//! - `choice.rs`: finds the backup to restore
 
-use std::collections::BTreeMap;
+mod choice;
+pub(super) mod restore;
+
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use master::offline::backup::{AgentSummary, Backup, BackupError, Summary};
-use resources::types::id::MasterId;
 use schema::mesos::AgentState;
 use schema::routes;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
 use crate::cli::output::human::count;
-use crate::cli::output::{Output, print, print_data, row, table};
+use crate::cli::output::{Output, print, print_data, print_result, row, table};
 use crate::exit::{self, Failure};
 use crate::progress::Progress;
 
@@ -42,36 +46,16 @@ pub(crate) enum Command {
         /// Snapshot file
         file: PathBuf,
     },
-    /// Create a master's work directory from a snapshot; run for each master with the same --peers
-    #[command(after_help = "Example: holdfast snapshot restore monday.snap --id 1 --work-dir m1 \
-                            --peers 1=10.0.0.1:6050")]
-    Restore(Restore),
-}
-
-/// Flags of `snapshot restore`.
-#[derive(Debug, Args)]
-pub(crate) struct Restore {
-    /// Snapshot file
-    file: PathBuf,
-    /// Id of this master
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    id: u64,
-    /// Ids and peer addresses of all masters of the restored cluster
-    #[arg(long, value_name = "1=HOST:PORT,…", value_delimiter = ',', required = true)]
-    #[arg(value_parser = peer)]
-    peers: Vec<(MasterId, String)>,
-    /// Work directory to create; must be empty or missing
-    #[arg(long, value_name = "DIR")]
-    work_dir: PathBuf,
-}
-
-fn peer(text: &str) -> Result<(MasterId, String), String> {
-    let parsed = text.split_once('=').and_then(|(id, address)| {
-        let id = id.parse::<u64>().ok().filter(|id| *id > 0)?;
-        let address: master::config::Address = address.parse().ok()?;
-        (!address.is_wildcard()).then(|| (MasterId(id), address.to_string()))
-    });
-    parsed.ok_or_else(|| "expected id=host:port".to_owned())
+    /// Save the keys and files that a restore on new machines needs; they give full control
+    #[command(after_help = "Example: holdfast snapshot keys cluster.keys")]
+    Keys {
+        /// Output file; an existing file with other contents is kept as FILE.1, FILE.2 and so on
+        file: PathBuf,
+    },
+    /// Restore the master on this host from a backup; the other masters then join it
+    #[command(after_help = "Example: holdfast snapshot restore /mnt/master-backups --config \
+                            /etc/holdfast/master.toml")]
+    Restore(restore::Restore),
 }
 
 /// Runs the subcommand.
@@ -92,24 +76,44 @@ pub(crate) async fn run(
             let found = if agents { Some(compare(client, &summary.agents).await) } else { None };
             inspect(output, &summary, found.as_deref())
         }
-        Command::Verify { file } => {
-            let summary = read(&file)?.summary();
-            print_summary(output, "is valid:", &file, &summary)
+        Command::Verify { file } => report(output, "is valid:", &file, verify(&file)?),
+        Command::Keys { file } => {
+            let keys = client.get(routes::export_keys()).await?.json();
+            save_keys(&file, &format!("{keys:#}\n"))
+                .map_err(|error| Failure::Refused(format!("{}: {error}", file.display())))?;
+            let text = format!("keys saved to {}; keep the file private", file.display());
+            print_result(output, &json!({"file": file}), &text)
         }
-        Command::Restore(restore) => {
-            let peers = distinct(restore.peers)?;
-            let progress = Progress::start(format!("verifying {}", restore.file.display()));
-            let backup = read(&restore.file)?;
-            let summary = backup.summary();
-            progress.set_text(|| format!("creating {}", restore.work_dir.display()));
-            let restored = backup.restore(MasterId(restore.id), peers, restore.work_dir.clone());
-            restored.await.map_err(refused)?;
-            print_summary(output, "restored to", &restore.work_dir, &summary)?;
-            if output.is_data() {
-                return Ok(());
-            }
-            print("start the masters, then see what waits for you: holdfast restore status\n")
+        Command::Restore(flags) => Box::pin(restore::run(output, flags)).await,
+    }
+}
+
+/// An earlier file may have the only key for the secrets in an earlier backup.
+fn save_keys(file: &Path, text: &str) -> std::io::Result<()> {
+    match std::fs::read(file) {
+        Ok(old) if old != text.as_bytes() => {
+            let mut names = (1..=u32::MAX).map(|it| file.with_added_extension(it.to_string()));
+            let free = names.find(|it| !it.exists()).ok_or(std::io::ErrorKind::AlreadyExists)?;
+            durable::write(free, old, 0o600)?;
         }
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+        Ok(_) | Err(_) => {}
+    }
+    durable::write(file, text, 0o600)
+}
+
+/// An intact backup.
+enum Verified {
+    Whole(Box<Summary>),
+    /// A later release has written the state.
+    Checksums(Box<raft::Archive>),
+}
+
+/// A timer on a host that is upgraded after the masters must go on saving and verifying.
+fn verify(file: &Path) -> Result<Verified, Failure> {
+    match Backup::read(file) {
+        Err(BackupError::TooNew(_, archive)) => Ok(Verified::Checksums(archive)),
+        read => Ok(Verified::Whole(read.map_err(refused)?.summary().into())),
     }
 }
 
@@ -121,41 +125,28 @@ fn refused(error: impl std::error::Error) -> Failure {
     Failure::Refused(exit::error_chain(error))
 }
 
-/// Collects the peers, rejecting duplicate ids and addresses.
-fn distinct(given: Vec<(MasterId, String)>) -> Result<BTreeMap<MasterId, String>, Failure> {
-    let mut peers = BTreeMap::new();
-    for (id, address) in given {
-        if peers.iter().any(|(other, at)| *other == id || *at == address) {
-            let text = format!("--peers '{id}={address}': the id or address is listed twice");
-            return Err(Failure::Usage(text));
-        }
-        peers.insert(id, address);
-    }
-    Ok(peers)
-}
-
 /// Writes to a temporary file, verifies it, then renames it into place.
 fn save(output: Output, file: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
     // A snapshot holds data that ACLs restrict, so only the owner may read it.
     let draft = durable::Draft::create(file, 0o600).map_err(failed)?;
     draft.file().write_all(bytes).map_err(failed)?;
-    let archive = match Backup::read(draft.temporary_path()) {
-        // A timer on a host that is upgraded after the masters must go on saving.
-        Err(BackupError::TooNew(_, archive)) => archive,
-        read => {
-            let summary = read.map_err(refused)?.summary();
-            draft.commit().map_err(failed)?;
-            return print_summary(output, "saved to", file, &summary);
-        }
-    };
+    let verified = verify(draft.temporary_path())?;
     draft.commit().map_err(failed)?;
+    report(output, "saved to", file, verified)
+}
+
+fn report(output: Output, verb: &str, file: &Path, verified: Verified) -> Result<(), Failure> {
+    let archive = match verified {
+        Verified::Whole(summary) => return print_summary(output, verb, file, &summary),
+        Verified::Checksums(archive) => archive,
+    };
     anstream::eprintln!("warning: only the checksums were verified; upgrade this command line");
     let (index, term, bytes) = (archive.index(), archive.term(), archive.bytes());
     if output.is_data() {
         return print_data(output, &json!({"index": index, "term": term, "bytes": bytes}));
     }
-    print(&format!("snapshot saved to {}: entry {index}\n", file.display()))
+    print(&format!("snapshot {verb} {}: entry {index}\n", file.display()))
 }
 
 fn print_summary(output: Output, verb: &str, at: &Path, summary: &Summary) -> Result<(), Failure> {
@@ -258,6 +249,8 @@ fn comparison(compared: &AgentComparison) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use master::state::command::{Command, CommandKind, SourceAddr};
     use master::state::{LEVEL, Moment, State, codec};
     use prost::Message as _;
@@ -299,25 +292,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("saved");
         save(Output::Json, &file, &newer).unwrap();
-        assert!(matches!(Backup::read(&file), Err(BackupError::TooNew(..))));
+        assert!(matches!(verify(&file), Ok(Verified::Checksums(_))));
         for damaged in [&newer[..newer.len() - 1], &archive(b"no state".to_vec())] {
             assert!(save(Output::Json, &file, damaged).is_err());
             assert_eq!(std::fs::read(&file).unwrap(), newer);
-        }
-    }
-
-    #[test]
-    fn peers_of_a_restore() {
-        let with_second =
-            |id, at: &str| distinct(vec![(MasterId(1), "a:1".into()), (MasterId(id), at.into())]);
-        assert!(
-            with_second(2, "b:1").is_ok()
-                && with_second(1, "b:1").is_err()
-                && with_second(2, "a:1").is_err()
-        );
-        assert_eq!(peer("2=10.0.0.2:6050"), Ok((MasterId(2), "10.0.0.2:6050".to_owned())));
-        for wrong in ["", "2", "0=a:1", "x=a:1", "1=a", "1=0.0.0.0:6050"] {
-            assert!(peer(wrong).is_err(), "{wrong}");
         }
     }
 }
