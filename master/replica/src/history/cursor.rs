@@ -12,7 +12,7 @@ use crate::state::command::level;
 /// Identifies the last applied entry. Indexes, terms and even the incarnation repeat when all
 /// masters go back to copies of their disks, but the times that leaders put on entries do not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Fingerprint(u32);
+pub(super) struct Fingerprint(u32);
 
 impl Fingerprint {
     /// Uses only the state, so that a master that starts from a snapshot agrees with the others.

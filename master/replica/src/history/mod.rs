@@ -68,7 +68,7 @@ pub struct History {
     /// The fingerprint from each index on. The first one covers `oldest_cursor`.
     fingerprints: VecDeque<(LogIndex, Option<Fingerprint>)>,
     incarnation: Incarnation,
-    /// The entry that started `incarnation`, if this replica has applied it.
+    /// The last applied entry that started an incarnation or left a restore unfinished.
     restored_at: Option<LogIndex>,
 }
 
@@ -108,7 +108,8 @@ impl History {
             record.cursor.fingerprint = fingerprint;
         }
         self.fingerprints.push_back((index, fingerprint));
-        if self.incarnation != state.incarnation() {
+        // Masters that went back to copies of their disks open a restore in the same incarnation.
+        if self.incarnation != state.incarnation() || state.is_restore_unfinished() {
             (self.incarnation, self.restored_at) = (state.incarnation(), Some(index));
         }
         let previous = EventCursor::plain(LogIndex(index.0.saturating_sub(1)));

@@ -122,3 +122,12 @@ fn plain_cursors_work_until_a_restore() {
     assert_eq!(resolve(&replica, &restored).unwrap(), restored);
     assert_eq!(resolve(&replica, "0").unwrap(), "0");
 }
+
+#[test]
+fn restore_within_one_incarnation_refuses_plain_cursors() {
+    let mut original = Replica::default();
+    apply(&mut original, 1, 10, RAISE);
+    let mut copy = Replica::from_chunks(Replica::chunks(&original.restored().snapshot())).unwrap();
+    apply(&mut copy, 2, 20, NO_CHANGE);
+    assert_eq!(resolve(&copy, "2"), Err(CursorRefusal::Ambiguous));
+}
