@@ -122,7 +122,7 @@ fn rollbacks() {
 /// Runs a seed in which drills pass, and one loses its runner.
 #[test]
 fn drills() {
-    let runs = seeds::run([8], 1);
+    let runs = seeds::run([108], 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &["drills Passed", "drills Expired"]);
 }
