@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -54,15 +55,19 @@ class Watcher(threading.Thread):
 
     def __init__(self) -> None:
         super().__init__(daemon=True)
-        self.client = Client([f"{it}:5050" for it in FIRST_MASTERS + NEW_MASTERS])
+        self.client = Client(
+            [f"{it}:5050" for it in FIRST_MASTERS + NEW_MASTERS], context="production"
+        )
         self.cache: list[Any] = []
 
     def run(self) -> None:
         (code,) = (it for it in blocks("api/clients.md#Python") if "def follow_volumes" in it)
         names: dict[str, Any] = {"print": lambda _: None}
         exec(code, names)  # noqa: S102
-        for cache in names["follow_volumes"](self.client):
-            self.cache = cache
+        # The client closes at the program's exit.
+        with suppress(RuntimeError):
+            for cache in names["follow_volumes"](self.client):
+                self.cache = cache
 
     def check(self) -> None:
         cached, listed = summarize(self.cache), summarize(query("volume list"))
