@@ -1,6 +1,7 @@
 //! `POST /api/v1/upgrade/finish` raises the feature level to the newest that a master supports.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::response::Response;
 use edge::media::Media;
@@ -15,6 +16,9 @@ use crate::api::write::{admin, dry_run};
 use crate::auth::{Action, Forbidden};
 use crate::leader::Consistency;
 use crate::state::command::CommandKind;
+
+/// Well below the 3 s for which a client waits, so that it gets the refusal.
+const CONTACT_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// What the leader knows about the release of a member.
 struct Support {
@@ -38,8 +42,8 @@ pub(crate) async fn finish(app: &App, request: &mut ApiRequest) -> Result<Respon
         .map_err(|error| ApiError::bad_request(format!("Expecting {{}}: {error}")))?;
     let previous_level = app.view(request, Consistency::Linearizable).await?.state.level();
     if target_level(previous_level, &members(app)).is_err() {
-        // A new leader may not have heard from everyone yet. This waits for an election timeout.
-        drop(Box::pin(app.handle.check_voters()).await);
+        // A new leader may not have heard from everyone yet.
+        drop(tokio::time::timeout(CONTACT_WAIT_MAX, Box::pin(app.handle.check_voters())).await);
         app.view(request, Consistency::Linearizable).await?;
     }
     let target = target_level(previous_level, &members(app)).map_err(|reasons| {
