@@ -35,6 +35,8 @@ pub(crate) struct SnapshotReport {
     pub(crate) saved_at: u64,
     /// The error of the last attempt, if it failed.
     pub(crate) error: Option<String>,
+    /// The cluster that had this host's keys before the current one was formed.
+    pub(crate) earlier_cluster: Option<String>,
 }
 /// The age up to which exits and failed resizes count.
 const RECENT: Duration = Duration::from_secs(3600);

@@ -147,7 +147,6 @@ async fn serve(config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
         Some(address) => Some(listen("zk-listen", address).await?),
         None => None,
     };
-    offline::guards::check_left_behind(&config.work_dir).map_err(RunError::System)?;
     // Before the first connection, because the certificates may have expired while it was off.
     if let Some(manager) = config.certificate_manager() {
         // The background task repeats this, and logs a failure.
@@ -158,6 +157,12 @@ async fn serve(config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
     let leader = Thread::start("leader").map_err(RunError::System)?;
     let handshakes = Thread::start("handshakes").map_err(RunError::System)?;
     let (node, handle) = start(&consensus, &leader, &handshakes, &config).await?;
+    // The Raft port is open by now, so of two masters that start together, one finds the other.
+    if let Err(error) = offline::guards::check_left_behind(&config.work_dir) {
+        handle.shutdown().await;
+        node.shutdown().await;
+        return Err(RunError::System(error));
+    }
 
     let mut background = JoinSet::new();
     for identity in [&config.identities.public, &config.identities.peer].into_iter().flatten() {
@@ -226,12 +231,13 @@ async fn keep_backups(handle: Handle, config: Arc<Config>, report: Arc<Mutex<Sna
                 (index, None) => node.applied_after(index).await,
             }
         };
-        let write = move || offline::guards::record_cluster(&own.issuer_dir, id);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
-            tracing::warn!(%error, "cannot record the cluster's id in --issuer-dir");
+        let write = move || offline::guards::record_cluster(&own.issuer_dir, &id);
+        match tokio::task::spawn_blocking(write).await.unwrap_or(Ok(None)) {
+            Ok(earlier) => report.lock().earlier_cluster = earlier,
+            Err(error) => tracing::warn!(%error, "cannot record the cluster's id in --issuer-dir"),
         }
     };
-    tokio::join!(record, process::snapshots::run(handle, config, report));
+    tokio::join!(record, process::snapshots::run(handle, config, Arc::clone(&report)));
 }
 
 /// Binds the address of a flag.

@@ -234,24 +234,28 @@ impl FaultProfile {
         } else {
             profile.vary_network(&mut random);
         }
+        profile.add_clients(&mut random, seed);
+        profile
+    }
+
+    fn add_clients(&mut self, random: &mut StdRng, seed: u64) {
         // Use two schedulers, so that one is waiting for the volume that the other releases.
-        profile.size.schedulers = if random.random_ratio(1, 3) { 2 } else { 0 };
-        profile.size.has_services =
+        self.size.schedulers = if random.random_ratio(1, 3) { 2 } else { 0 };
+        self.size.has_services =
             random.random_ratio(1, 3) || std::env::var_os("SIM_SERVICES").is_some();
-        let wants_moves = random.random_ratio(1, 2) && profile.size.has_services;
-        profile.size.has_moves = wants_moves && profile.size.agents > 1;
+        let wants_moves = random.random_ratio(1, 2) && self.size.has_services;
+        self.size.has_moves = wants_moves && self.size.agents > 1;
         if std::env::var_os("SIM_MOVES").is_some() {
-            let size = &mut profile.size;
+            let size = &mut self.size;
             (size.has_services, size.has_moves, size.agents) = (true, true, size.agents.max(2));
         }
         // The drains of a mover would take their reservations along.
         let wants_declarers = seed % 10 == 3 || std::env::var_os("SIM_DESIRED").is_some();
-        profile.size.has_declarers = wants_declarers && !profile.size.has_moves;
-        profile.size.has_administrator = seed % 20 == 19;
+        self.size.has_declarers = wants_declarers && !self.size.has_moves;
+        self.size.has_administrator = seed % 20 == 19;
         if seed % 20 == 8 || std::env::var_os("SIM_DRILLS").is_some() {
-            profile.size.drillers = 2;
+            self.size.drillers = 2;
         }
-        profile
     }
 
     fn degraded(self, random: &mut StdRng) -> Self {

@@ -80,6 +80,9 @@ versioned! {
         /// The phase of an unfinished rotation of the certificate authorities.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub ca_rotation: Option<String>,
+        /// The cluster that these masters served before, while the current one has no agent.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub earlier_cluster: Option<String>,
         /// The masters' alarms of the last day, newest first, for callers who may manage masters.
         #[serde(default)]
         pub alarms: Vec<String>,

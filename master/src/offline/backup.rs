@@ -133,10 +133,10 @@ impl Backup {
         }
     }
 
-    /// Returns the generation of the certificate authorities that the cluster had.
+    /// Returns how far the certificate authorities had been rotated.
     #[must_use]
-    pub fn ca_generation(&self) -> u64 {
-        self.replica.state().rotation_step().generation
+    pub fn rotation_step(&self) -> crate::state::agents::tokens::RotationStep {
+        self.replica.state().rotation_step()
     }
 
     /// Creates the work directory for one master of the restored cluster. Directories restored from

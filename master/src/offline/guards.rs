@@ -21,14 +21,15 @@ pub fn clusters(issuer_dir: &Path) -> Vec<String> {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Adds a cluster. Earlier ones stay, because masters on empty disks form a new one by themselves.
-pub(crate) fn record_cluster(issuer_dir: &Path, id: String) -> io::Result<()> {
+/// Adds a cluster, and returns the one before it. That one stays on record, because masters on
+/// empty disks form a new cluster by themselves.
+pub(crate) fn record_cluster(issuer_dir: &Path, id: &String) -> io::Result<Option<String>> {
     let mut all = clusters(issuer_dir);
-    if all.contains(&id) {
-        return Ok(());
+    if !all.contains(id) {
+        all.push(id.clone());
+        durable::write(issuer_dir.join(CLUSTERS), serde_json::to_vec(&all)?, 0o600)?;
     }
-    all.push(id);
-    durable::write(issuer_dir.join(CLUSTERS), serde_json::to_vec(&all)?, 0o600)
+    Ok(all.into_iter().take_while(|it| it != id).last())
 }
 
 /// Returns whether anything accepts connections at an address.
@@ -60,7 +61,8 @@ pub(crate) fn check_left_behind(work_dir: &Path) -> io::Result<()> {
     // The service manager keeps trying, and would succeed while the other master restarts.
     WorkDir(work_dir).block().map_err(io::Error::other)?;
     Err(io::Error::other(format!(
-        "this master was restored as the only one, but another runs at {peer}. If that one was \
-         restored too, add this host with `holdfast join`. Otherwise stop it, and restore again"
+        "this master was restored as the only one, but another runs at {peer}. If that one serves \
+         the restored cluster, add this host with `holdfast join`. Otherwise stop all masters, \
+         and restore only one"
     )))
 }

@@ -47,7 +47,8 @@ pub(crate) async fn run(handle: Handle, config: Arc<Config>, report: Arc<Mutex<S
         };
         let delay = match result {
             Ok(saved_at) => {
-                *report.lock() = SnapshotReport { saved_at, error: None };
+                let mut report = report.lock();
+                (report.saved_at, report.error) = (saved_at, None);
                 interval.saturating_sub(age(saved_at).unwrap_or_default()).min(RETRY_DELAY)
             }
             Err(error) => {

@@ -104,7 +104,7 @@ fn summary(status: &CaStatus) -> String {
 
 fn awaited(hosts: &[AwaitedHost]) -> String {
     let line = |AwaitedHost { kind, id, host, reason, .. }: &AwaitedHost| {
-        format!("{}\n", escape::line(&format!("  waiting for {kind} {id} on {host}: {reason}")))
+        format!("{}\n", escape::line(format!("  waiting for {kind} {id} on {host}: {reason}")))
     };
     hosts.iter().map(line).collect()
 }

@@ -33,6 +33,14 @@ pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
     findings.extend(slowest_link(cluster));
     findings.extend(voters(&cluster.members));
     findings.extend(no_backups(cluster));
+    findings.extend(cluster.diagnostics.earlier_cluster.as_ref().map(|id| {
+        let message = format!("the masters have lost cluster {id}, and have formed an empty one");
+        let advice = format!(
+            "stop them and mount their disks, or run `holdfast snapshot restore` with --cluster \
+             {id}; see docs/backups/restoring.md"
+        );
+        problem(message, advice)
+    }));
     findings.extend(clocks(&cluster.masters));
     findings
 }
@@ -128,6 +136,11 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
     };
     let mut unexplained = cluster.servers().filter(|it| !cluster.is_stalled(it.id));
     let other = unexplained.find(|it| it.leader.as_ref().is_none_or(|it| it.id != leader.id))?;
+    if matches!(&other.members[..], [only] if only.id == other.id) {
+        let message = format!("masters {} and {} are separate clusters", other.id, leader.id);
+        let advice = "keep the one that has the agents; stop the other, and add its host again";
+        return Some(problem(message, advice));
+    }
     let message = format!("master {} does not follow master {}", other.id, leader.id);
     let advice = "an election takes under a second: retry, then check the network between them \
          and the master's log";
@@ -271,6 +284,9 @@ mod tests {
         });
         check(Severity::Note, "this machine's clock", |cluster| {
             cluster.masters.iter_mut().for_each(|master| master.clock_ahead = Some(-5.0));
+        });
+        check(Severity::Problem, "lost cluster c1", |cluster| {
+            cluster.diagnostics.earlier_cluster = Some("c1".to_owned());
         });
         let empty = Survey::default();
         assert!(all(&empty)[0].message.contains("there is no leader"));

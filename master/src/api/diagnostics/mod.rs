@@ -50,6 +50,9 @@ pub(crate) fn read(
     report.failed_resizes = diagnostics::failed_resizes(&view.state, &viewer);
     let phase = Some(view.state.rotation_step().phase).filter(|it| *it != RotationPhase::Finished);
     report.ca_rotation = phase.filter(|_| !viewer.is_confined()).map(|it| it.name().to_owned());
+    if view.state.agents().next().is_none() {
+        report.earlier_cluster.clone_from(&app.snapshots.lock().earlier_cluster);
+    }
     // A team would otherwise always be warned about the services of other teams.
     if viewer.is_confined() {
         (report.services_down, report.services_hidden) = (0, 0);

@@ -125,7 +125,11 @@ async fn previous_principal(
     earlier: Option<Issued>,
 ) -> Result<Option<Principal>, ApiError> {
     if let Some(earlier) = earlier {
-        let token = identify(app, request, &earlier).await?;
+        let token = match issuer::identify(&app.handle, &app.config.identities, &earlier).await {
+            // Masters that were restored with older keys do not know its issuer.
+            Err(TokenRefusal::Unknown) => return Ok(None),
+            other => other.map_err(|it| refused(app, request, it))?.ok_or(ApiError::NoLeader)?,
+        };
         return Ok(token.principal.filter(|_| !token.is_revoked));
     }
     let principal = app.config.authenticator.agent(request.header(AUTHORIZATION)).await;

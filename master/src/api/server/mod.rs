@@ -183,7 +183,7 @@ async fn next_connection(
     loop {
         // A lasting failure recurs without a wait, so no beat falls between two attempts.
         is_failing.store(false, Ordering::Relaxed);
-        match tls::connect::accept(&listener).await {
+        match tls::connect::accept(listener).await {
             Ok((stream, address)) => {
                 // An isolated master closes no socket, so new ones wait in the backlog.
                 tls::silence::ended().await;

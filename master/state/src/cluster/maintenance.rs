@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::agents::Agent;
 use crate::agents::presence::Presence;
 use crate::command::rejection::{MaintenanceRefusal, Rejection};
-use crate::command::{Change, Code, Effect, level};
+use crate::command::{Change, Code, Effect};
 use crate::frameworks::tasks::dedup_capacity_changes;
 pub use crate::values::MaintenanceUpdate;
 use crate::{Moment, State};
@@ -101,12 +101,6 @@ impl State {
     #[must_use]
     pub fn machine_down(&self, agent: &AgentInfo) -> Option<&MachineId> {
         machine_ids(agent).find_map(|machine| self.cluster.maintenance.down.get(&machine))
-    }
-    /// Returns whether an agent is shut down with its machine, and can confirm its tasks' end.
-    pub(crate) fn reports_in_maintenance(&self, agent: &Agent) -> bool {
-        self.level >= level::ENDS_IN_MAINTENANCE
-            && matches!(agent.presence, Presence::Unregistered { .. })
-            && self.machine_down(&agent.info).is_some()
     }
     fn agents_matching(&self, predicate: impl Fn(&AgentInfo) -> bool) -> Vec<AgentId> {
         let matching = self.agents().filter(|agent| predicate(&agent.info));

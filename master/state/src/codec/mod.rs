@@ -346,8 +346,8 @@ impl<I: Iterator<Item = Row>> Iterator for Chunks<I> {
     }
 }
 
-fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
-    let head = Head {
+fn head(state: &State) -> Head {
+    Head {
         version: VERSION,
         level: state.level,
         cluster_id: state.cluster_id.clone(),
@@ -367,7 +367,10 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         declarations: state.declarations,
         drill_log: Arc::clone(&state.cluster.drill_log),
         elections: Arc::clone(&state.cluster.elections),
-    };
+    }
+}
+
+fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
     let settled = state.operations.settled.iter().filter_map(|(number, id)| {
         let record = Arc::clone(state.operations.by_id.get(id)?);
         Some(Row::Settled { number: *number, record })
@@ -386,7 +389,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         let (checkpoint_id, forgotten) = (checkpoint_id.clone(), forgotten.clone());
         Row::Forgotten { checkpoint_id, forgotten }
     });
-    std::iter::once(Row::Head(Box::new(head)))
+    std::iter::once(Row::Head(Box::new(head(state))))
         .chain(state.agents().flat_map(agent_rows))
         .chain(settled)
         .chain(transactions)

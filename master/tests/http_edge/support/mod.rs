@@ -183,16 +183,9 @@ impl Agent {
         Self::try_register_as(address, credential, name, resources).await.unwrap()
     }
 
-    /// Registers an agent, or returns the status that ended its stream. A rejected registration is
-    /// `ABORTED`.
-    pub(crate) async fn try_register_as(
-        address: &str,
-        credential: Option<(&str, &str)>,
-        name: &str,
-        resources: &str,
-    ) -> Result<Self, tonic::Status> {
+    fn registration(name: &str, resources: &str) -> Registration {
         let declared = resources::format::parse::resources_text(resources, &Role::star()).unwrap();
-        let registration = Registration {
+        Registration {
             checkpoint_id: CheckpointId::parse(format!("checkpoint-{name}")).unwrap(),
             boot_counter: 1,
             copies: Vec::new(),
@@ -221,10 +214,20 @@ impl Agent {
             failed_disks: Vec::new(),
             tasks: Vec::new(),
             executors: Vec::new(),
-        };
+        }
+    }
+
+    /// Registers an agent, or returns the status that ended its stream. A rejected registration is
+    /// `ABORTED`.
+    pub(crate) async fn try_register_as(
+        address: &str,
+        credential: Option<(&str, &str)>,
+        name: &str,
+        resources: &str,
+    ) -> Result<Self, tonic::Status> {
         let mut client = AgentServiceClient::connect(format!("http://{address}")).await.unwrap();
         let (tx, rx) = mpsc::channel(64);
-        let first = AgentMessage::Register(Box::new(registration));
+        let first = AgentMessage::Register(Box::new(Self::registration(name, resources)));
         tx.send((&first).into()).await.unwrap();
         let mut request = tonic::Request::new(ReceiverStream::new(rx));
         if let Some((principal, secret)) = credential {

@@ -70,8 +70,8 @@ fn newest<T>(found: Vec<(T, Summary)>, is_own: impl Fn(&Summary) -> bool) -> Res
     let own = clusters(true);
     if own.is_empty() && !found.is_empty() {
         return Err(format!(
-            "it is from another cluster than this master ({}); to restore it anyway, add \
-             --cluster ID",
+            "the backup is from another cluster ({}) than this master's data or keys; to restore \
+             it anyway, add --cluster ID",
             clusters(false).join(", ")
         ));
     }

@@ -94,7 +94,8 @@ fn save_keys(file: &Path, text: &str) -> std::io::Result<()> {
         Ok(old) if old != text.as_bytes() => {
             let mut names = (1..=u32::MAX).map(|it| file.with_added_extension(it.to_string()));
             let free = names.find(|it| !it.exists()).ok_or(std::io::ErrorKind::AlreadyExists)?;
-            durable::write(free, old, 0o600)?;
+            durable::write(&free, old, 0o600)?;
+            anstream::eprintln!("kept {}, which older backups may need", free.display());
         }
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         Ok(_) | Err(_) => {}

@@ -197,12 +197,11 @@ impl Restore {
         };
         let known: Vec<String> = serde_json::from_value(json(guards::CLUSTERS)).unwrap_or_default();
         let (file, backup) = self.find(&known, |_| false)?;
-        if json("rotation.json")["step"]["generation"].as_u64().unwrap_or(0)
-            < backup.ca_generation()
-        {
+        let step = serde_json::from_value(json("rotation.json")["step"].clone());
+        if backup.rotation_step() > step.unwrap_or_default() {
             anstream::eprintln!(
-                "warning: the keys are from before a `holdfast ca rotate`; unless you have newer \
-                 ones, every agent must join again"
+                "warning: the keys are from before the end of a `holdfast ca rotate`; repeat this \
+                 with newer ones, or see \"New machines\" in docs/backups/restoring.md"
             );
         }
         // Like a master that joins, it gets an id that no former master had.

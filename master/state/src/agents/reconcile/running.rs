@@ -7,6 +7,7 @@ use resources::task::{ExecutorName, StatusReason, TaskState};
 use resources::types::id::{AgentId, FrameworkId, Seq, TaskId};
 
 use crate::agents::Agent;
+use crate::agents::presence::Presence;
 use crate::command::{Code, Effect, level};
 use crate::frameworks::tasks::{Process, Stopping, TaskName, dedup_capacity_changes};
 use crate::{Moment, State};
@@ -134,6 +135,13 @@ pub fn stop_unwanted(state: &State, registration: &Registration) -> Vec<Instruct
 }
 
 impl State {
+    /// Returns whether an agent is shut down with its machine, and can confirm its tasks' end.
+    pub(crate) fn reports_in_maintenance(&self, agent: &Agent) -> bool {
+        self.level >= level::ENDS_IN_MAINTENANCE
+            && matches!(agent.presence, Presence::Unregistered { .. })
+            && self.machine_down(&agent.info).is_some()
+    }
+
     /// Ends the processes that an agent no longer runs. A task that never started becomes
     /// TASK_DROPPED. Any other becomes TASK_GONE, because its outcome is unknown.
     pub(crate) fn end_lost_processes(
