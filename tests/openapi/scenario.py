@@ -115,6 +115,8 @@ def services():
     call("rekey_secrets")
     change("create_principal", {"name": "ann", "role": "web", "secret_sha256": "a" * 64})
     change("rotate_principal", {"secret_sha256": "b" * 64}, name="ann")
+    framework = {"roles": ["shop"], "users": ["nobody"], "secret": "s" * 32}
+    change("set_framework_principal", framework, name="shop")
     call("list_principals")
     change("set_team", {"role": "web", "users": ["games"], "backup_dir": "/mnt/web", "share": 20})
     assert [(it["role"], it["users"]) for it in call("list_teams")] == [("web", ["games"])]
@@ -216,7 +218,9 @@ def main():
     backups()
     # These need masters with TLS.
     secured = {"create_token", "revoke_token", "get_authorities", "join_agent", "renew_certificate"}
-    secured.add("get_agent_settings")
+    secured |= {"get_agent_settings", "list_shared_settings", "change_shared_settings"}
+    secured |= {"create_master_token", "join_master", "advance_join", "export_keys"}
+    secured |= {"get_ca", "rotate_ca", "issue_certificate"}
     for name, operation in OPERATIONS.items():
         if operation.method.upper() == "GET" and name not in succeeded | secured:
             for path in path_values(operation):
