@@ -76,7 +76,7 @@ pub async fn fetch_shared_settings(flags: &Flags) -> Result<Option<AgentSettings
     let mut masters: Vec<String> = known.unwrap_or_default().lines().map(str::to_owned).collect();
     masters.extend(configured.iter().map(ToString::to_string));
     // Such an agent gets the flags of `init` with its files, and may start before any master.
-    let is_from_init = own.tls.issued().is_some_and(|it| it.grant.is_from_init);
+    let is_from_init = own.tls.issued().is_some_and(|it| it.is_from_init);
     let client = MasterClient::default().with_tls(anonymous);
     let sent = Box::pin(async {
         if is_from_init && !masters.is_empty() {

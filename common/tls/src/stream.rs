@@ -68,6 +68,12 @@ impl Stream {
         crate::join::Leaf::from_der(self.certificate()?)
     }
 
+    /// Returns the peer's certificate if it is that of an agent which the masters renew.
+    #[must_use]
+    pub fn issued(&self) -> Option<crate::join::Issued> {
+        crate::join::Issued::of(&self.leaf()?)
+    }
+
     /// Returns whether the peer's certificate names `host`.
     #[must_use]
     pub fn names_host(&self, host: &str) -> bool {

@@ -127,7 +127,7 @@ impl PortFiles {
         let key = if is_retired { generate_key()? } else { read(&self.key)? };
         let (subject, request) =
             (Subject::Master(&names, own.lifetime), SigningRequest::of_key(&key)?);
-        let new = self.read_signer()?.issuer()?.issue(subject, &request, now)?;
+        let new = self.read_signer()?.issuer()?.certify(subject, &request, now)?;
         let verified = Authorities::parse(&read(&self.trusted)?)?.verify(&new, now);
         verified.map_err(|reason| format!("{}: {reason}", self.signer.display()))?;
         // The certificate comes last, because it shows whether the work is done.
@@ -176,7 +176,7 @@ mod tests {
             let (key, names) = (generate_key().unwrap(), ["10.0.0.1", "api"].map(String::from));
             let request = SigningRequest::of_key(&key).unwrap();
             let own =
-                signer.issuer().unwrap().issue(Subject::Master(&names, MINUTE), &request, now);
+                signer.issuer().unwrap().certify(Subject::Master(&names, MINUTE), &request, now);
             write(&port.certificate, &own.unwrap()).unwrap();
             write(&port.key, &key).unwrap();
             write(&port.trusted, &root.pem()).unwrap();

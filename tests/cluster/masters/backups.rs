@@ -256,6 +256,9 @@ async fn restore_rejects_invalid_files_and_used_directories() {
     }
     let used = dev.cluster.layout().masters[0].work_dir.clone();
     let stderr = restore_error(&file, Path::new(&used));
+    assert!(stderr.contains("in use by another process"), "{stderr}");
+    dev.cluster.stop_members(&[Member::Master(0)]).await.unwrap();
+    let stderr = restore_error(&file, Path::new(&used));
     assert!(stderr.contains("already contains data"), "{stderr}");
     let output = snapshot(&dev, &["verify", "/nowhere/at/all"]);
     assert_eq!(output.status.code(), Some(1));

@@ -34,15 +34,18 @@ pub struct Grant {
     pub host: String,
     /// The time from issue to expiry.
     pub lifetime: Duration,
-    /// Whether the agent is from `holdfast init`, and so needs its credential too.
-    pub is_from_init: bool,
 }
 
 /// A certificate that claims to be that of an agent. Parsing does not verify it.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Issued {
     /// The claims.
     pub grant: Grant,
+    /// The hash of the public key.
+    pub key: String,
+    /// Whether the agent is from `holdfast init`, and so needs its credential too.
+    pub is_from_init: bool,
     /// The certificate.
     pub leaf: Leaf,
 }
@@ -65,16 +68,24 @@ impl Issued {
         };
         let [host, token_id, principal] = [host, token_id, principal].map(str::to_owned);
         let (lifetime, is_from_init) = (leaf.lifetime, marker == INIT_AGENT);
-        let grant = Grant { token_id, principal, host, lifetime, is_from_init };
-        Some(Self { grant, leaf: leaf.clone() })
+        let grant = Grant { token_id, principal, host, lifetime };
+        Some(Self { grant, key: leaf.key.clone(), is_from_init, leaf: leaf.clone() })
+    }
+
+    /// See [`Leaf::is_due`].
+    #[must_use]
+    pub fn is_due(&self, now: SystemTime) -> bool {
+        self.leaf.is_due(now)
     }
 }
 
 /// The contents of a new certificate.
 #[derive(Debug, Clone, Copy)]
 pub enum Subject<'a> {
-    /// An agent that the masters renew.
+    /// An agent that has joined.
     Agent(&'a Grant),
+    /// An agent from `holdfast init` that the masters renew.
+    InitAgent(&'a Grant),
     /// A master that renews its own certificates: its names, the host's first, and the lifetime.
     Master(&'a [String], Duration),
     /// Anybody else, likewise.
@@ -174,23 +185,36 @@ impl Issuer {
         Ok(Self { signer: rcgen::Issuer::new(params, key), subject, chain })
     }
 
-    /// Returns a new certificate in PEM form, followed by the issuer's unless that is a root.
+    /// Returns a new certificate for a joined agent.
     pub fn issue(
+        &self,
+        grant: &Grant,
+        request: &SigningRequest,
+        now: SystemTime,
+    ) -> Result<String, String> {
+        self.certify(Subject::Agent(grant), request, now)
+    }
+
+    /// Returns a new certificate in PEM form, followed by the issuer's unless that is a root.
+    pub fn certify(
         &self,
         subject: Subject<'_>,
         request: &SigningRequest,
         now: SystemTime,
     ) -> Result<String, String> {
         let (names, lifetime) = match subject {
-            Subject::Agent(grant) => (std::slice::from_ref(&grant.host), grant.lifetime),
+            Subject::Agent(grant) | Subject::InitAgent(grant) => {
+                (std::slice::from_ref(&grant.host), grant.lifetime)
+            }
             Subject::Master(names, lifetime) | Subject::Other(names, lifetime) => (names, lifetime),
         };
         let mut params = common_params(names.first().ok_or("expected a host")?, now, lifetime);
         params.subject_alt_names = CertificateParams::new(names).map_err(text)?.subject_alt_names;
         let name = &mut params.distinguished_name;
         match subject {
-            Subject::Agent(grant) => {
-                let marker = if grant.is_from_init { INIT_AGENT } else { JOINED_AGENT };
+            Subject::Agent(grant) | Subject::InitAgent(grant) => {
+                let is_from_init = matches!(subject, Subject::InitAgent(_));
+                let marker = if is_from_init { INIT_AGENT } else { JOINED_AGENT };
                 name.push(DnType::OrganizationName, marker);
                 name.push(DnType::OrganizationalUnitName, grant.token_id.as_str());
                 // The attribute `userId` of RFC 4519.
@@ -249,8 +273,8 @@ impl Issuer {
 
     /// Returns whether this authority has signed a certificate, which may have expired.
     #[must_use]
-    pub fn has_signed(&self, leaf: &Leaf) -> bool {
-        is_signed_by(&leaf.der, &self.chain[0])
+    pub fn has_signed(&self, issued: &Issued) -> bool {
+        is_signed_by(&issued.leaf.der, &self.chain[0])
     }
 }
 
@@ -296,15 +320,9 @@ mod tests {
         let request = SigningRequest::verify(&request.unwrap(), "t").unwrap();
         let verify = |issuer: &Issuer, host| {
             let [token_id, principal, host] = ["t", "agent@t", host].map(str::to_owned);
-            let grant = Grant {
-                token_id,
-                principal,
-                host,
-                lifetime: Duration::from_secs(60),
-                is_from_init: false,
-            };
+            let grant = Grant { token_id, principal, host, lifetime: Duration::from_secs(60) };
             let now = SystemTime::now();
-            root.verify(&issuer.issue(Subject::Agent(&grant), &request, now).unwrap(), now)
+            root.verify(&issuer.issue(&grant, &request, now).unwrap(), now)
         };
         assert_eq!(verify(&issuer, "a.example"), Ok(()));
         let outside = "its certificate is outside the name constraints of its CA";
@@ -328,24 +346,16 @@ mod tests {
         let request = SigningRequest::verify(&pem, "t").unwrap();
 
         let [token_id, principal, host] = ["t", "agent@t", "fd00::1"].map(str::to_owned);
-        let grant = Grant {
-            token_id,
-            principal,
-            host,
-            lifetime: Duration::from_secs(60),
-            is_from_init: false,
-        };
+        let grant = Grant { token_id, principal, host, lifetime: Duration::from_secs(60) };
         let at = |seconds: u64| UNIX_EPOCH + Duration::from_secs(1_000_000 + seconds);
         let issuer = new_issuer();
-        let issued =
-            Issued::from_pem(&issuer.issue(Subject::Agent(&grant), &request, at(0)).unwrap())
-                .unwrap();
+        let issued = Issued::from_pem(&issuer.issue(&grant, &request, at(0)).unwrap()).unwrap();
         assert_eq!(issued.grant, grant);
+        assert!(issuer.has_signed(&issued) && !new_issuer().has_signed(&issued));
         let issued = issued.leaf;
         assert_eq!((issued.holder, &issued.key), (Holder::Agent, &request.key()));
         let named = ["fd00::1", "master.example"].map(|it| issued.names_host(it));
         assert_eq!(named, [true, false]);
-        assert!(issuer.has_signed(&issued) && !new_issuer().has_signed(&issued));
         assert_eq!([19, 20].map(|it| issued.is_due(at(it))), [false, true]);
         assert_eq!(
             [0, 1].map(|it| issued.is_due(at(0) - BACKDATING - Duration::from_secs(it))),

@@ -1,4 +1,4 @@
-//! A token is `PREFIX.PIN.SECRET.CHECKSUM`. The checksum tells a mistyped token from one of
+//! A token is `hf1.PIN.SECRET.CHECKSUM`. The checksum tells a mistyped token from one of
 //! another cluster.
 
 use std::fmt;
@@ -28,11 +28,13 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    const fn prefix(self) -> &'static str {
+    /// Returns the start of a token's secret, which is no hexadecimal digit.
+    #[must_use]
+    pub const fn prefix(self) -> &'static str {
         match self {
-            Self::Agent => "hf1",
-            Self::Master => "hfm1",
-            Self::Both => "hfma1",
+            Self::Agent => "",
+            Self::Master => "m",
+            Self::Both => "x",
         }
     }
 }
@@ -140,20 +142,25 @@ pub(super) fn pem(certificates: &[CertificateDer<'_>]) -> String {
 
 /// A token, as the operator passes it on.
 pub struct JoinToken {
-    /// The processes that it admits.
-    pub purpose: Purpose,
     /// See [`Authorities::pin`].
     pub pin: String,
-    /// Random hexadecimal digits.
+    /// Random hexadecimal digits, after [`Purpose::prefix`].
     pub secret: String,
 }
 
 impl JoinToken {
+    /// Returns the processes that it admits.
+    #[must_use]
+    pub fn purpose(&self) -> Purpose {
+        let mut marked = [Purpose::Master, Purpose::Both].into_iter();
+        marked.find(|it| self.secret.starts_with(it.prefix())).unwrap_or(Purpose::Agent)
+    }
+
     /// Derives the token of the agent on a master's host. It does not reveal the master's token.
     #[must_use]
     pub fn for_agent(&self) -> Self {
         let secret = digest(format!("agent {}", self.secret));
-        Self { purpose: Purpose::Agent, pin: self.pin.clone(), secret }
+        Self { pin: self.pin.clone(), secret }
     }
 
     /// Returns the hash of the secret.
@@ -171,7 +178,7 @@ impl JoinToken {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let checked = format!("{}.{}.{}", self.purpose.prefix(), self.pin, self.secret);
+        let checked = format!("hf1.{}.{}", self.pin, self.secret);
         write!(f, "{checked}.{}", &digest(&checked)[..8])
     }
 }
@@ -182,12 +189,8 @@ impl FromStr for JoinToken {
     fn from_str(written: &str) -> Result<Self, String> {
         let written = written.trim();
         let part = |at| written.split('.').nth(at).unwrap_or_default().to_owned();
-        let readings = [Purpose::Agent, Purpose::Master, Purpose::Both].map(|purpose| Self {
-            purpose,
-            pin: part(1),
-            secret: part(2),
-        });
-        readings.into_iter().find(|token| token.to_string() == written).ok_or_else(|| {
+        let token = Some(Self { pin: part(1), secret: part(2) });
+        token.filter(|token| token.to_string() == written).ok_or_else(|| {
             text("the token is mistyped or incomplete; copy the output of `holdfast token create`")
         })
     }
@@ -199,9 +202,7 @@ mod tests {
 
     #[test]
     fn every_changed_or_missing_character_is_noticed() {
-        let written =
-            JoinToken { purpose: Purpose::Both, pin: digest("ca"), secret: "0123".to_owned() }
-                .to_string();
+        let written = JoinToken { pin: digest("ca"), secret: "0123".to_owned() }.to_string();
         assert_eq!(format!(" {written}\r\n").parse::<JoinToken>().unwrap().secret, "0123");
         for at in 0..written.len() {
             for other in ["", "x"] {

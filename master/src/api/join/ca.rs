@@ -180,7 +180,7 @@ pub(crate) async fn issue(app: &App, request: &mut ApiRequest) -> Result<Respons
             files.map_err(|refusal| refused(app, request, refusal))?.issuer
         }
     };
-    let pem = issuer.issue(Subject::Other(&names, lifetime), &signing, SystemTime::now());
+    let pem = issuer.certify(Subject::Other(&names, lifetime), &signing, SystemTime::now());
     let pem = pem.map_err(failed)?;
     let record = audit_buffer::started(request, &format!("issue-certificate {}", names[0]), None);
     admin::propose(app, request, None, Default::default(), record).await?;

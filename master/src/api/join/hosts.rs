@@ -79,7 +79,7 @@ pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response
     if earlier.as_ref().is_some_and(|it| it.grant.token_id == id) {
         return Err(refuse(TokenRefusal::Used));
     }
-    let earlier = earlier.filter(|it| it.leaf.key == key && !it.grant.is_from_init);
+    let earlier = earlier.filter(|it| it.leaf.key == key && !it.is_from_init);
     let previous = previous_principal(app, request, earlier).await?;
     let claim = TokenUse { previous, ..candidate.claim.clone() };
     // Whoever has a master's key gains nothing from another certificate for that host.
@@ -229,8 +229,9 @@ fn issue(
     signing: &SigningRequest,
 ) -> Result<String, TokenRefusal> {
     let (grant, now) = (issuer::grant(token).ok_or(TokenRefusal::Unknown)?, SystemTime::now());
+    let subject = if token.kind == TokenKind::Init { Subject::InitAgent } else { Subject::Agent };
     let pem =
-        files.issuer.issue(Subject::Agent(&grant), signing, now).map_err(TokenRefusal::NoIssuer)?;
+        files.issuer.certify(subject(&grant), signing, now).map_err(TokenRefusal::NoIssuer)?;
     files.authorities.verify(&pem, now).map_err(|it| TokenRefusal::UnfitIssuer(grant.host, it))?;
     Ok(pem)
 }

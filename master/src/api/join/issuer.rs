@@ -20,9 +20,9 @@ pub(crate) struct IssuerFiles {
 }
 
 impl IssuerFiles {
-    pub(super) fn has_signed(&self, Issued { grant, leaf }: &Issued) -> bool {
-        self.issuer.has_signed(leaf)
-            || grant.is_from_init && !self.authorities.signers_of(leaf).is_empty()
+    pub(super) fn has_signed(&self, issued: &Issued) -> bool {
+        self.issuer.has_signed(issued)
+            || issued.is_from_init && !self.authorities.signers_of(&issued.leaf).is_empty()
     }
 
     pub(crate) async fn load(identities: &Identities) -> Result<Self, TokenRefusal> {
@@ -82,7 +82,6 @@ pub(super) fn grant(token: &Token) -> Option<Grant> {
         principal: token.principal.as_ref()?.as_str().to_owned(),
         host: token.host.clone()?,
         lifetime: Duration::from_secs(token.certificate_seconds),
-        is_from_init: token.kind == TokenKind::Init,
     })
 }
 
@@ -107,7 +106,7 @@ pub(crate) async fn identify(
     token.map(Some).ok_or(TokenRefusal::Unknown)
 }
 
-async fn adopt(handle: &Handle, Issued { grant, leaf }: &Issued) -> Option<()> {
+async fn adopt(handle: &Handle, Issued { grant, leaf, is_from_init, .. }: &Issued) -> Option<()> {
     let view = handle.view(Consistency::Linearizable).await.ok()?;
     let token = Token {
         id: grant.token_id.clone(),
@@ -119,7 +118,7 @@ async fn adopt(handle: &Handle, Issued { grant, leaf }: &Issued) -> Option<()> {
         principal: Some(Principal::new(grant.principal.as_str())),
         key: Some(leaf.key.clone()),
         is_revoked: false,
-        kind: if grant.is_from_init { TokenKind::Init } else { TokenKind::Agent },
+        kind: if *is_from_init { TokenKind::Init } else { TokenKind::Agent },
     };
     let kind = CommandKind::Token(Box::new(TokenCommand::Adopt(token)));
     if view.state.level() < kind.required_level() {

@@ -111,7 +111,7 @@ async fn prepare(
 
     let mut secret = [0; 16];
     SystemRandom::new().fill(&mut secret).map_err(|it| ApiError::Internal(it.to_string()))?;
-    let text = JoinToken { purpose, pin, secret: hex::encode(secret) };
+    let text = JoinToken { pin, secret: format!("{}{}", purpose.prefix(), hex::encode(secret)) };
     let token = Token {
         id: text.id(),
         digest: text.digest(),

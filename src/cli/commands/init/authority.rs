@@ -23,7 +23,7 @@ impl Certificates {
         let exists = dir.has(&file) && dir.has(&format!("{name}-key.pem"));
         // An agent that has joined in this directory renews its own certificate.
         let issued = dir.read(&file).ok().and_then(|it| Issued::from_pem(&it));
-        let is_joined = issued.is_some_and(|it| !it.grant.is_from_init);
+        let is_joined = issued.is_some_and(|it| !it.is_from_init);
         !exists || (self == Self::Renew && !is_joined)
     }
 }
@@ -78,7 +78,7 @@ impl Authority {
         subject: Subject<'_>,
     ) -> Result<(), Failure> {
         let (key, file) = (public_key(dir, name)?, format!("{name}.pem"));
-        let certificate = self.issuer.issue(subject, &key, SystemTime::now());
+        let certificate = self.issuer.certify(subject, &key, SystemTime::now());
         let certificate = certificate.map_err(|error| dir.failure(&file, error))?;
         dir.write(&file, &certificate)
     }

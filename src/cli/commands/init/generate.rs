@@ -148,13 +148,12 @@ impl Generator {
                 _ if !is_self_managed(dir) => Subject::Other(names, lifetime),
                 Kind::Master => Subject::Master(names, lifetime),
                 // The masters revoke by this id, so all certificates for one key share it.
-                Kind::Agent => Subject::Agent(&Grant {
+                Kind::Agent => Subject::InitAgent(&Grant {
                     token_id: authority::public_key(dir, &name)?.key()[..16].to_owned(),
                     principal: read_credential(dir, &format!("{folder}/credential.json"))?
                         .principal,
                     host: host.to_string(),
                     lifetime,
-                    is_from_init: true,
                 }),
             };
             authority.issue(dir, &name, subject)?;

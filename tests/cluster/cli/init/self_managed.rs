@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use tls::join::{JoinToken, Purpose};
-
 use super::running::Secured;
 
 const AGENT: &str = "127.0.0.4";
@@ -18,16 +16,9 @@ impl Secured {
         }
         self.work.assert_fails("token create --for master --ttl 2h", "expected 1 to 3600");
         self.work.assert_fails("token create --for master --replaces 9", "not a member");
-        for (flags, purpose, cause) in [
-            ("--for agent", Purpose::Master, "is for an agent"),
-            ("--for master", Purpose::Agent, "is for a master"),
-            ("--for master --host 127.0.0.3", Purpose::Master, "3 has the host"),
-        ] {
-            let token = self.work.run(&format!("token create {flags}")).parse().unwrap();
-            let token = JoinToken { purpose, ..token }.to_string();
-            self.work.assert_fails(&self.join_line("127.0.0.1", &token, "refused"), cause);
-            assert!(!self.work.path("refused").exists(), "{cause}");
-        }
+        let token = self.work.run("token create --for master --host 127.0.0.3");
+        self.work.assert_fails(&self.join_line("127.0.0.1", &token, "refused"), "3 has the host");
+        assert!(!self.work.path("refused").exists());
     }
 
     async fn replace_by_token(&mut self) {

@@ -72,7 +72,7 @@ impl Admission {
         header: Option<&str>,
     ) -> Result<Option<Principal>, Status> {
         let issued = certified.and_then(|it| it.issued.as_ref());
-        if let Some(issued) = issued.filter(|it| !it.grant.is_from_init) {
+        if let Some(issued) = issued.filter(|it| !it.is_from_init) {
             return match Box::pin(issuer::identify(&self.handle, &self.identities, issued)).await {
                 Ok(Some(token)) => Ok(token.principal),
                 Ok(None) => Err(Status::unavailable("this master does not lead")),

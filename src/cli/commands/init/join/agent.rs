@@ -45,7 +45,7 @@ fn read_identity(session: &Session<'_>) -> Result<Identity, Failure> {
 pub(super) async fn join(session: &Session<'_>, token: JoinToken) -> Result<Joined, Failure> {
     let (flags, mut identity) = (session.flags, read_identity(session)?);
     let old = read(&flags.out, CONFIG, |text| configs::editable(Kind::Agent, text))?;
-    let (token, port) = if token.purpose == Purpose::Both {
+    let (token, port) = if token.purpose() == Purpose::Both {
         // The master's half of this command can be repeated, so this half must not be refused.
         let token = token.for_agent();
         let is_own = |it: Issued| it.grant.token_id == token.id();

@@ -89,10 +89,10 @@ pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
         )));
     }
     let (session, mut all) = (Session { flags: &flags, authorities, remote }, Vec::new());
-    if token.purpose != Purpose::Agent {
+    if token.purpose() != Purpose::Agent {
         all.push(Box::pin(master::join(&session, &token)).await?);
     }
-    if token.purpose != Purpose::Master {
+    if token.purpose() != Purpose::Master {
         all.push(Box::pin(agent::join(&session, token)).await?);
     }
     let next: Vec<_> = all.iter().flat_map(|it| it.next.clone()).collect();
