@@ -147,11 +147,7 @@ async fn serve(config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
         Some(address) => Some(listen("zk-listen", address).await?),
         None => None,
     };
-    // Before the first connection, because the certificates may have expired while it was off.
-    if let Some(manager) = config.certificate_manager() {
-        // The background task repeats this, and logs a failure.
-        drop(manager.update(None).await);
-    }
+    renew_certificates(&config).await;
     let signals = Signals::new().map_err(RunError::System)?;
     let consensus = Thread::start("consensus").map_err(RunError::System)?;
     let leader = Thread::start("leader").map_err(RunError::System)?;
@@ -238,6 +234,14 @@ async fn keep_backups(handle: Handle, config: Arc<Config>, report: Arc<Mutex<Sna
         }
     };
     tokio::join!(record, process::snapshots::run(handle, config, Arc::clone(&report)));
+}
+
+/// Runs before the first connection, because the certificates may have expired meanwhile.
+async fn renew_certificates(config: &Config) {
+    if let Some(manager) = config.certificate_manager() {
+        // The background task repeats this, and logs a failure.
+        drop(manager.update(None).await);
+    }
 }
 
 /// Binds the address of a flag.
