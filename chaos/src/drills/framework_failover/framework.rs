@@ -295,6 +295,8 @@ impl Framework {
         };
         match (state, &job.stage) {
             (TaskState::TaskStaging | TaskState::TaskStarting | TaskState::TaskKilling, _) => {}
+            // Updates arrive at least once: the agent repeats one whose acknowledgement is late.
+            (state, Stage::Ended(end)) if state == *end => {}
             (TaskState::TaskRunning, Stage::Sent | Stage::Running) => job.stage = Stage::Running,
             // The task never launched: the ACCEPT or its offer was lost in the failover.
             (
