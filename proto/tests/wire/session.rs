@@ -61,7 +61,6 @@ fn master_messages() -> Vec<MasterMessage> {
             end_tasks: false,
             retry_after: Some(Duration::from_millis(2_500)),
         },
-        MasterMessage::Position { term: fence().term, version: 9 },
         MasterMessage::Unregistered,
         MasterMessage::Adopt { applied_seq: Seq(7), digest: u128::MAX - 1 },
     ]
@@ -82,7 +81,8 @@ fn agent_messages_round_trip() {
 
 #[test]
 fn master_messages_round_trip() {
-    for message in master_messages() {
+    let later = MasterMessage::Position { term: fence().term, version: 9 };
+    for message in master_messages().into_iter().chain([later]) {
         let bytes = master_to_wire(&fence(), &message).encode_to_vec();
         let envelope = wire::MasterEnvelope::decode(&bytes[..]).unwrap();
         assert_eq!(master_from_wire(envelope), Ok((fence(), message)));

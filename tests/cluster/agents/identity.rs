@@ -139,16 +139,11 @@ async fn volume_that_a_rolled_back_master_lost_can_be_adopted() {
     kill(&dev, MASTER).await;
     dev.cluster.start(MASTER).unwrap();
     agent_entry(&dev, "the agent", |entry| entry["connected"] == true).await;
-    let term = dev.read("/api/v1/server").await["term"].as_u64();
     kill(&dev, MASTER).await;
     disk::remove(&dir).unwrap();
     fs::rename(&copy, &dir).unwrap();
     dev.cluster.start(MASTER).unwrap();
-    wait_for_log_line(dev.cluster.log(MASTER), "restart the leader until the term is").await;
-    while dev.read("/api/v1/server").await["term"].as_u64() < term {
-        kill(&dev, MASTER).await;
-        dev.cluster.start(MASTER).unwrap();
-    }
+    wait_for_log_line(dev.cluster.log(MASTER), "the masters have opened a restore").await;
     run_suggested_reconcile(&dev, &file).await;
 }
 
