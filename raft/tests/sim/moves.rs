@@ -20,7 +20,7 @@ use crate::checks::{self, Acknowledged, Nodes, Running};
 use crate::machine::{self, address};
 use crate::world::name;
 
-/// What a node's configuration says about the others.
+/// The other nodes in a node's configuration.
 #[derive(Debug, Clone, Copy)]
 enum Others<'a> {
     /// The hosts of all nodes, in the order of their ids.

@@ -20,7 +20,7 @@ use crate::state::command::CommandKind;
 /// Well below the 3 s for which a client waits, so that it gets the refusal.
 const CONTACT_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// What the leader knows about the release of a member.
+/// A member's release, as the leader knows it.
 struct Support {
     name: String,
     /// The last level that it announced, or 0.

@@ -21,7 +21,7 @@ pub enum Stage {
     Current,
 }
 
-/// Why an agent has holds.
+/// The reason for the holds on an agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HoldCause {
     /// An operator has restored the masters, or confirmed that they went back in time.
