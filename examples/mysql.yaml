@@ -13,7 +13,8 @@ instances: 3
 replicated: true
 user: mysql
 env:
-  # MySQL stores the passwords at the first start. Run ALTER USER before you change a secret.
+  # MySQL stores the passwords at the first start. Before you change a secret, run ALTER USER with
+  # RETAIN CURRENT PASSWORD, because each member logs in with the old one until it restarts.
   APP_PASSWORD: {secret: mysql-password}
   PEER_PASSWORD: {secret: mysql-peer-password}
 files:
@@ -42,6 +43,8 @@ files:
       loose_group_replication_autorejoin_tries = 0
       loose_group_replication_unreachable_majority_timeout = 10
   - {path: sql, content: 'exec mysql --no-defaults -S data/db/mysql.sock -u root "$@"'}
+  # The checks log in as an application does, because MySQL admits root when it refuses others.
+  - {path: app, content: 'MYSQL_PWD=$APP_PASSWORD exec mysql --no-defaults -h $HOLDFAST_IP -u app app -Nse "$1"'}
   - {path: quote, content: 'printenv $1 | sed "s/[''\\]/&&/g"'}
   # Prints PRIMARY or SECONDARY if a member is online and reaches a majority.
   - path: role.sql
@@ -58,21 +61,37 @@ files:
       START GROUP_REPLICATION USER = 'peer', PASSWORD = '$(sh quote PEER_PASSWORD)';
       SQL
         sh sql -e 'SET GLOBAL group_replication_bootstrap_group = OFF'
-        exit
       }
+      # Two members that join at once can stall the group. So each holds a lock on the primary until it
+      # has caught up, but for at most a minute, in case it is slow or its host dies.
+      join() {
+        seed=$(peer $1 'SELECT @@report_host') || return
+        [ -p locked ] || mkfifo locked
+        # shellcheck disable=SC2094  # the named pipe returns the answer while the session stays open
+        {
+          echo "SET wait_timeout = 60; SELECT GET_LOCK('join', 3);"
+          [ "$(head -1 locked)" = 1 ] || exit
+          start $seed:3306 >&2
+          while sh sql -e "$state" | grep -q RECOVERING; do sleep 1; done
+        } | MYSQL_PWD=$PEER_PASSWORD timeout 60 mysql --no-defaults --connect-timeout=5 -h $1 -u peer -Ns --unbuffered > locked
+      }
+      state="SELECT member_state FROM performance_schema.replication_group_members WHERE member_id = @@server_uuid"
       idle="NOT EXISTS (SELECT 1 FROM performance_schema.replication_group_members WHERE member_state NOT IN ('OFFLINE', 'ERROR'))"
       has="CONCAT_WS(',', @@gtid_executed, (SELECT received_transaction_set
         FROM performance_schema.replication_connection_status WHERE channel_name = 'group_replication_applier'))"
-      case $(sh sql -Nse "SELECT IF($idle, 'idle', IF(@@gtid_executed = '' AND NOT @@read_only, 'new', ''))") in
+      case $(sh sql -Nse "SELECT CASE WHEN $idle THEN 'idle' WHEN @@offline_mode AND ($state) = 'ONLINE' THEN 'rejoined'
+        WHEN @@gtid_executed = '' AND NOT @@read_only THEN 'new' END") in
+        # MySQL sets this mode when a member drops out of the group, and never clears it.
+        rejoined) exec sh sql -e 'SET GLOBAL offline_mode = OFF' ;;
         new) exec sh sql -e 'CREATE DATABASE app' ;;
         idle) own=$(sh sql -Nrse "SELECT $has") || exit ;;
         *) exit
       esac
       all=$(getent ahosts all.$HOLDFAST_SERVICE.holdfast | awk '/STREAM/ {print $1}' | grep .) || exit
       for it in $all; do
-        peer $it "$(cat role.sql)" | grep -q ARY && start "$(peer $it 'SELECT @@report_host' || echo $it):3306"
+        peer $it "$(cat role.sql)" | grep -qx PRIMARY && { join $it; exit; }
       done
-      # There is no group. The first member that has the transactions of all the others founds it.
+      # If all are idle, the first member that has the transactions of all the others founds the group.
       # So all must answer, and only a new service may be without any.
       [ "${own#,}" ] || [ $HOLDFAST_START$HOLDFAST_INDEX = bootstrap0 ] || exit
       for it in $all; do
@@ -96,8 +115,8 @@ init:
       mv data/new data/db
 command: exec mysqld --defaults-file=$PWD/my.cnf --datadir=$HOLDFAST_VOLUME_DATA/db --bind-address=${HOLDFAST_IP:?} --super-read-only
 sidecars: [{name: group, command: while sleep 1; do sh group; done}]
-ready: {command: sh sql < role.sql | grep -qx '.*ARY', failures: 3}
-primary: {command: sh sql < role.sql | grep -qx PRIMARY}
+ready: {command: sh sql < role.sql | grep -qx '.*ARY' && sh app 'DO 1', interval: 2s, failures: 3}
+primary: {command: sh sql < role.sql | grep -qx PRIMARY && sh app 'SELECT @@read_only' | grep -qx 0}
 min_ready: 10s
 stop_grace: 2m
 resources: {cpus: 0.5, mem: 1GiB}
