@@ -62,7 +62,8 @@ command: |
   fi
   exec /usr/sbin/mariadbd "$@" $position $first
 ready:
-  command: mariadb --defaults-file=my.cnf -e "SHOW STATUS LIKE 'wsrep_local_state_comment'" | grep -q Synced
+  # A member that refuses queries still answers SHOW, but not BEGIN.
+  command: mariadb --defaults-file=my.cnf app -e "BEGIN; SHOW STATUS LIKE 'wsrep_local_state_comment'" | grep -q Synced
   failures: 3
 min_ready: 10s
 resources: {cpus: 0.5, mem: 768MiB}

@@ -40,6 +40,12 @@ files:
         parameters: {unix_socket_directories: ""}
         pg_hba: ["host all,replication all all scram-sha-256"]
   - {path: members, template: "{{ peers | join(' ', attribute='address') }}"}
+  - path: api
+    content: |
+      case $HOLDFAST_IP in *:*) ip="[$HOLDFAST_IP]" ;; *) ip=$HOLDFAST_IP; esac
+      exec curl -fsS -o /dev/null $ip:$PORT_API/$1
+  # The checks also log in, because Patroni's pass while PostgreSQL refuses new connections.
+  - {path: sql, content: 'PGPASSWORD=$PATRONI_SUPERUSER_PASSWORD exec psql -XwAt -h $HOLDFAST_IP -p $PORT_SQL -U postgres -c "$1"'}
 init:
   # After a restore or clone, the first member leads on its data. The others must not start before
   # it does, or they would found an empty cluster.
@@ -58,14 +64,15 @@ command: |
 stop:
   # A primary that leaves for good waits until a standby has all its commits and has taken over.
   command: |
-    case $HOLDFAST_IP in *:*) ip="[$HOLDFAST_IP]" ;; *) ip=$HOLDFAST_IP; esac
-    while [ $HOLDFAST_STOP = remove ] && [ $HOLDFAST_INSTANCES != 0 ] && curl -fs $ip:$PORT_API/primary; do
+    while [ $HOLDFAST_STOP = remove ] && [ $HOLDFAST_INSTANCES != 0 ] && sh api primary; do
       patronictl -c patroni.yml switchover --force
     done
 stop_grace: 2m
-ready: {http: {port: api, path: /readiness}, failures: 3}
+ready: {command: sh api readiness && sh sql '', failures: 3}
 min_ready: 10s
-primary: {http: {port: api, path: /primary}}
+primary:
+  # During a change of the password, the primary keeps its name for the applications that have the new one.
+  command: sh api primary && sh sql 'SHOW transaction_read_only' 2>&1 | grep -qE '^off$|password authentication failed'
 resources: {cpus: 0.5, mem: 512MiB}
 ports: {sql: 5432, api: 8008}
 volumes: [{name: data, size: 1GiB}]

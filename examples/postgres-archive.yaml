@@ -86,7 +86,7 @@ sidecars:
       pgbackrest stanza-create && pgbackrest backup --type=full || exit
       while sleep 1d; do pgbackrest backup --type=full || exit; done
     resources: {cpus: 0.1, mem: 128MiB}
-ready: {command: pg_isready -q}
+ready: {command: psql -Xwc ''}  # pg_isready passes even if the server refuses every login
 stop: {signal: SIGINT}
 resources: {cpus: 1, mem: 512MiB}
 ports: {main: 5432}

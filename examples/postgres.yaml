@@ -27,7 +27,7 @@ command: |
   # The host's own name may resolve to loopback.
   [ $PGHOST = ${HOLDFAST_IP:?} ] && listen=$PGHOST || listen=$HOLDFAST_IP,$PGHOST
   exec $(pg_config --bindir)/postgres -h $listen -k '' --hba-file="$PWD/pg_hba.conf"
-ready: {command: pg_isready -q}
+ready: {command: psql -Xwc ''}  # pg_isready passes even if the server refuses every login
 stop: {signal: SIGINT}  # on SIGTERM, PostgreSQL would wait for its clients to leave
 resources: {cpus: 1, mem: 512MiB}
 ports: {main: any}  # or 5432, for an address that never changes

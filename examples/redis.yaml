@@ -14,3 +14,4 @@ ports: [main]
 volumes:
   - {name: data, path: /data, size: 1GiB}
 health: {tcp: main}
+ready: {command: redis-cli -p $PORT_MAIN ping | grep -qx PONG}  # the port is already open while Redis loads its data
