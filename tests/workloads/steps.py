@@ -18,6 +18,8 @@ from hosts import Failed, holdfast, query, require, until
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 WAIT = f"--wait --timeout {2 * hosts.DEADLINE}s"
+# Long enough for a member to drop out of its group, which takes MySQL 15 seconds.
+PARTITION_SECONDS = 30
 
 
 def instances(service):
@@ -143,6 +145,14 @@ class Trial:
         self.check()
         hosts.power_on(lost["host"])
 
+    def partition(self) -> None:
+        """Each member in turn, and so also the primary, is cut off and returns. No process ends."""
+        for it in instances(self.service):
+            hosts.unplug(it["host"])
+            time.sleep(PARTITION_SECONDS)
+            hosts.plug(it["host"])
+            self.check()
+
     def scale(self):
         self.count = 5
         holdfast(f"service scale {self.service} 5 {WAIT}")
@@ -220,6 +230,8 @@ def main(folder, name, *steps):
     os.chdir(folder)
     trial = Trial(DATABASES[name]())
     usual = ["update", "move", "replace", "loss", "scale", "delete", "drain", "masters", "crash", "stop"]
+    # CI runs etcd without naming a step, and has no time for a partition.
+    usual += ["partition"] if steps or name != "etcd" else []
     usual += ["dependency"] if trial.database.dependency else []
     each = ["update", "move", "replace", "loss", "delete", "drain", "stop"]
     usual += [f"{service}:{step}" for service in trial.services[:-1] for step in each]
