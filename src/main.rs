@@ -58,7 +58,7 @@ pub(crate) const MASTER: Process = Process {
 pub(crate) const AGENT: Process = Process {
     name: "agent",
     about: "Runs the agent of one machine. To manage agents, use the subcommands list, inspect, \
-            drain, deactivate, reactivate, gone, reconcile and set-principal",
+            drain, deactivate, reactivate, gone, adopt, release-disk, reconcile and set-principal",
     example: "--config /etc/holdfast/agent.toml",
 };
 

@@ -81,7 +81,9 @@ use crate::startup::progress::Progress;
 use crate::startup::rebuild::Rebuild;
 pub use crate::startup::reconfiguration::Difference;
 use crate::startup::reconfiguration::describe_mismatch;
+use crate::startup::reinstall::Reinstall;
 pub use crate::storage::checkpoint::{BackendError, Storage};
+pub use crate::storage::volumes::presence::release_disk;
 
 /// The signal that requests a graceful shutdown.
 const SIGUSR1: &str = "SIGUSR1";
@@ -386,10 +388,17 @@ async fn on_disk<T: Send + 'static>(
     result.map_err(|error| RunError::Corrupt(error.to_string()))?
 }
 
-/// Rebuilds a lost checkpoint if the flags ask for it. Waits for as long as there is no leader.
+/// Rebuilds a lost checkpoint if the flags or the disks call for it. Waits for a leader.
 async fn rebuild_checkpoint(config: &Arc<Config>) -> Result<(), RunError> {
     if !config.rebuilds_checkpoint {
-        return Ok(());
+        let found = on_disk(config, |it| Ok(Reinstall::detect(it))).await?;
+        let Some(reinstall) = found else { return Ok(()) };
+        let (pool, mut answers) = (connection_pool(config), Vec::new());
+        for checkpoint_id in reinstall.owners() {
+            info!(%checkpoint_id, "the disks have volumes; asking the masters for their agent");
+            answers.push(session::record::fetch(config, &pool, &checkpoint_id).await);
+        }
+        return on_disk(config, move |config| reinstall.finish(config, &answers)).await;
     }
     let Some(rebuild) = on_disk(config, Rebuild::begin).await? else { return Ok(()) };
     let pool = connection_pool(config);

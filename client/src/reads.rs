@@ -104,6 +104,14 @@ impl Client {
         self.filter(routes::list_agents(), filters).await
     }
 
+    /// Like [`Self::agents`], and says why an agent is not serving.
+    pub async fn agents_with_absence(
+        &self,
+        filters: Filters<'_>,
+    ) -> Result<Vec<WithAbsence<Agent>>, Error> {
+        self.filter(routes::list_agents().returning(), filters).await
+    }
+
     /// Lists the agents that were marked gone.
     pub async fn gone_agents(&self, filters: Filters<'_>) -> Result<Vec<GoneAgent>, Error> {
         self.filter(routes::list_agents().flag(filters::GONE, true).returning(), filters).await
@@ -116,6 +124,14 @@ impl Client {
 
     /// Lists volumes.
     pub async fn volumes(&self, filters: Filters<'_>) -> Result<Vec<basic::Volume>, Error> {
+        self.filter(routes::list_volumes().returning(), filters).await
+    }
+
+    /// Like [`Self::volumes`], and says why a volume's agent is not serving.
+    pub async fn volumes_with_absence(
+        &self,
+        filters: Filters<'_>,
+    ) -> Result<Vec<WithAbsence<Volume>>, Error> {
         self.filter(routes::list_volumes().returning(), filters).await
     }
 

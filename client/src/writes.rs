@@ -167,6 +167,11 @@ impl Client {
         self.call(routes::reconcile_agent(id, body))
     }
 
+    /// Takes back an agent that was marked gone, with its reservations and volumes.
+    pub fn adopt_agent(&self, id: &str) -> Call<'_, Empty> {
+        self.call(routes::adopt_agent(id))
+    }
+
     /// Binds an agent to a principal, or removes the binding.
     pub fn set_agent_principal(&self, id: &str, principal: Option<&str>) -> Call<'_, Empty> {
         let body = AgentPrincipal { principal: principal.map(str::to_owned) };

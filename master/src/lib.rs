@@ -13,6 +13,7 @@
 //! - [`offline`]: backup, recovery and dumps of a stopped master
 //! - `authorities`: renews this master's certificates, and rotates their authorities
 //! - `diagnostics`: the faults that only the leader can see
+//! - `schedulers`: the frameworks that are down, or whose subscription is refused
 //! - `fitness`: tests whether each master could lead
 //! - `metrics`: metric names and values
 //! - `process`: threads, startup wiring and `--join`
@@ -25,6 +26,7 @@ pub mod keyring;
 pub mod offline;
 mod process;
 mod restore_report;
+mod schedulers;
 
 pub mod api;
 mod metrics;

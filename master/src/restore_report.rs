@@ -1,6 +1,8 @@
 //! Describes a restore of the masters for `restore status` and `doctor`: what waits, the evidence
 //! on each copy, and the next steps. A decision is advised only if the state would accept it now.
 
+use std::path::Path;
+
 use agent_protocol::copy::{Flaw, Parent};
 use resources::types::time::Timestamp;
 use schema::{
@@ -8,7 +10,8 @@ use schema::{
     HeldAgentState, HeldDeletion, RestoreStatus, Step, Steps, VolumeCopies, build,
 };
 
-use crate::services::advice::manual::mount_disk;
+use crate::leader::View;
+use crate::services::advice::manual::{bring_back, mount_disk};
 use crate::state::command::Rejection;
 use crate::state::command::restore::RestoreCommand;
 use crate::state::reservations::copies::Doubt;
@@ -16,8 +19,19 @@ use crate::state::reservations::ownership::holds::Stage;
 use crate::state::restore::{Condition, Conflict, VolumeCopy};
 use crate::state::{Agent, AgentStatus, State};
 
+/// Name of the report that `holdfast recover` leaves in the work directory.
+pub(crate) const RECOVERY_REPORT: &str = "recovery.json";
+
+/// Returns whether this master was recovered without other members. The state does not record that.
+pub(crate) fn has_lost_members(work_dir: &Path) -> bool {
+    let text = std::fs::read(work_dir.join(RECOVERY_REPORT)).unwrap_or_default();
+    let report: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+    report["left_behind"].as_array().is_some_and(|members| !members.is_empty())
+}
+
 /// Builds the report. During a restore it visits every volume.
-pub(crate) fn report(state: &State) -> RestoreStatus {
+pub(crate) fn report(view: &View) -> RestoreStatus {
+    let state = &*view.state;
     let conflicts = state.restore_conflicts();
     let evidence = |all: &[VolumeCopy]| all.iter().map(|it| evidence(state, it)).collect();
     let in_doubt = conflicts.iter().map(|it| {
@@ -27,7 +41,7 @@ pub(crate) fn report(state: &State) -> RestoreStatus {
     let settled = settled.map(|it| VolumeCopies::new(None, evidence(&it), Steps::default()));
     let volumes: Vec<_> = in_doubt.chain(settled).collect();
     let steps =
-        if state.is_restore_unfinished() { steps(state, &volumes) } else { Steps::default() };
+        if state.is_restore_unfinished() { steps(view, &volumes) } else { Steps::default() };
     let (mut agents, mut deletions) = (Vec::new(), Vec::new());
     for agent in state.agents() {
         let held = |description| HeldDeletion { agent_id: agent.id.to_string(), description };
@@ -141,14 +155,12 @@ fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
     steps.into()
 }
 
-fn steps(state: &State, volumes: &[VolumeCopies]) -> Steps {
+fn steps(view: &View, volumes: &[VolumeCopies]) -> Steps {
+    let state = &*view.state;
     let held = state.agents().filter(|it| it.restore_stage() != Stage::Current);
     let (reported, silent): (Vec<&Agent>, _) =
         held.partition(|it| it.status.difference().is_some());
-    let start = |it: &&Agent| {
-        Action::StartAgent { agent: it.id.to_string() }.step(format!("bring back agent {}", it.id))
-    };
-    let mut steps: Vec<Step> = silent.iter().map(start).collect();
+    let mut steps: Vec<Step> = silent.iter().map(|it| bring_back(state, &it.id)).collect();
     for agent in reported {
         let action = Action::Reconcile { agent: agent.id.to_string(), accept: true };
         // An agent that is ahead lacks only the volumes that it was ordered to destroy.
@@ -164,11 +176,12 @@ fn steps(state: &State, volumes: &[VolumeCopies]) -> Steps {
     if may_finish(false) {
         let text = "finish once all agents are back, also those newer than the backup";
         steps.push(Action::FinishRestore { force: false }.step(text));
-    } else if may_finish(true) {
+    } else if may_finish(true) && !silent.iter().any(|it| view.awaits(it)) {
         let text = "finish without the missing agents and choices";
         steps.push(Action::FinishRestore { force: true }.step(text));
     }
-    steps.extend(silent.iter().map(|it| {
+    let spare = silent.iter().filter(|it| !view.awaits(it) && state.only_copies(it).is_empty());
+    steps.extend(spare.map(|it| {
         Action::MarkGone { agent: it.id.to_string() }.step("remove an agent that is lost for good")
     }));
     steps.into()

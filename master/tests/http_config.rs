@@ -72,6 +72,7 @@ fn every_documented_flag_parses() {
         "--agent-ping-timeout=1s",
         "--max-agent-ping-timeouts=2",
         "--agent-reregister-timeout=1s",
+        "--agent-timeout-spans-elections",
         "--agent-removal-rate-limit=1/10mins",
         "--recovery-agent-removal-limit=80%",
         "--registry-gc-interval=15mins",

@@ -59,6 +59,14 @@ groups:
           summary: Master {{ $labels.instance }} could not lead, so a failover may fail.
           runbook: docs/operate/alerts.md#holdfastmasterunfit
 
+      - alert: HoldfastNoSpareMaster
+        expr: max(master_failures_tolerated and on (instance) master_spare_expected == 1) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The loss of one more master would stop the cluster.
+          runbook: docs/operate/alerts.md#holdfastnosparemaster
+
       - alert: HoldfastMasterBehind
         expr: |
           scalar(max(master_raft_committed_index)) - master_raft_applied_index > 10000
@@ -142,13 +150,23 @@ groups:
           summary: Master {{ $labels.instance }} is using over 80% of its file descriptors.
           runbook: docs/operate/alerts.md#holdfastopenfiles
 
+      # The total is for a leader of release 0.5.0, which names no hosts.
       - alert: HoldfastAgentsAway
-        expr: sum(master_agents{state=~"disconnected|unreachable"}) > 0
+        expr: |
+          count by (agent, host) (master_agent_absent_timestamp_seconds{kind!="planned"})
+          or (sum(master_agents{state=~"disconnected|unreachable"}) > 0 unless on () master_agents_absent)
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} agents are disconnected or unreachable."
+          summary: "{{ with $labels.host }}The agent on {{ . }} is{{ else }}{{ $value }} agents are{{ end }} disconnected or unreachable."
           runbook: docs/operate/alerts.md#holdfastagentsaway
+
+      - alert: HoldfastAgentOutOfService
+        expr: time() - min by (agent, host, cause) (master_agent_absent_timestamp_seconds{kind="planned"}) > 86400
+        labels: {severity: info}
+        annotations:
+          summary: The {{ $labels.cause }} of {{ $labels.host }} began {{ $value | humanizeDuration }} ago.
+          runbook: docs/operate/alerts.md#holdfastagentoutofservice
 
       - alert: HoldfastOperationsPending
         expr: time() - master_operations_oldest_pending_timestamp_seconds > 300
@@ -345,6 +363,27 @@ groups:
         annotations:
           summary: A certificate of {{ or $labels.agent $labels.instance }} does not name its host.
           runbook: docs/operate/alerts.md#holdfastcertificatewronghost
+
+      - alert: HoldfastFrameworkDown
+        expr: min by (framework, name) (master_framework_down_remaining_seconds)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Framework {{ $labels.name }} is down, with
+            {{ range printf "max(master_framework_down_tasks{framework=%q})" $labels.framework | query }}{{ .Value }}{{ end }} tasks and
+            {{ range printf "max(master_framework_down_volumes{framework=%q})" $labels.framework | query }}{{ .Value }}{{ end }} volumes.
+            In {{ $value | humanizeDuration }} it is removed, and its tasks are killed.
+          runbook: docs/operate/alerts.md#holdfastframeworkdown
+
+      # A scheduler in a crash loop is never down for long enough to raise the alert above.
+      - alert: HoldfastFrameworkRefused
+        expr: max by (framework, name) (master_framework_refused)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The masters refuse the subscription or a role of framework {{ $labels.name }}.
+          runbook: docs/operate/alerts.md#holdfastframeworkrefused
 
       - alert: HoldfastDrillFailed
         expr: max(master_drill_failed and on (instance) holdfast:reference_master) == 1

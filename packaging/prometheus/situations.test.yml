@@ -151,6 +151,33 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastElections"}', value: 1}
 
+  - name: a framework is refused and stays down, and then returns
+    interval: 1m
+    input_series:
+      - *term
+      - *elected
+      - {series: 'master_framework_down_remaining_seconds{framework="f1",name="web"}', values: 600+0x20 stale}
+      - {series: 'master_framework_down_tasks{framework="f1",name="web"}', values: 13+0x20 stale}
+      - {series: 'master_framework_down_volumes{framework="f1",name="web"}', values: 3+0x20 stale}
+      - {series: 'master_framework_refused{framework="f1",name="web"}', values: 1+0x20 stale}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: HoldfastFrameworkDown
+        exp_alerts:
+          - exp_labels: {severity: critical, framework: f1, name: web}
+            exp_annotations:
+              summary: Framework web is down, with 13 tasks and 3 volumes. In 10m 0s it is removed, and its tasks are killed.
+              runbook: docs/operate/alerts.md#holdfastframeworkdown
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HoldfastFrameworkDown",framework="f1",name="web"}', value: 1}
+          - {labels: '{alertname="HoldfastFrameworkRefused",framework="f1",name="web"}', value: 1}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []
+
   - name: a drill fails, becomes overdue, and then passes
     interval: 1m
     input_series:
@@ -232,3 +259,39 @@ tests:
           - {labels: '{alertname="HoldfastVolumesOverSize",instance="a1",agent="S0",role="ads",volume="v",service="db"}', value: 1}
           - {labels: '{alertname="HoldfastVolumesUnavailable",instance="a1",agent="S0",role="ads",volume="v",service="db"}', value: 1}
           - {labels: '{alertname="HoldfastVolumesUnavailable",instance="a1"}', value: 1}
+
+  - name: a lost host is named, and a planned absence only after a day
+    interval: 1m
+    input_series:
+      - *elected
+      - {series: 'master_agents{state="disconnected"}', values: 2+0x130}
+      - {series: 'master_agents_absent{kind="planned"}', values: 1+0x130}
+      - {series: 'master_agent_absent_timestamp_seconds{agent="S0",host="a",kind="planned",cause="drain"}', values: -85000+0x40 stale}
+      - {series: 'master_agent_absent_timestamp_seconds{agent="S1",host="b",kind="brief",cause="disconnected"}', values: 0 0 stale}
+      - {series: 'master_agent_absent_timestamp_seconds{agent="S1",host="b",kind="lost",cause="disconnected"}', values: _ _ 0+0x10 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="HoldfastAgentsAway",agent="S1",host="b"}', value: 1}
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastAgentOutOfService",agent="S0",host="a",cause="drain"}', value: 1}
+      - {expr: *firing, eval_time: 50m, exp_samples: []}
+
+  - name: a single master raises nothing, unless the cluster is meant to have more
+    interval: 1m
+    input_series:
+      - *elected
+      - {series: 'master_scheduled_snapshot_failing{instance="m4"}', values: 0+0x130}
+      - {series: 'master_failures_tolerated{instance="m4"}', values: 0+0x60 1+0x30}
+      - {series: 'master_spare_expected{instance="m4"}', values: 0+0x30 1+0x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+      - expr: *firing
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="HoldfastNoSpareMaster"}', value: 1}
+      - {expr: *firing, eval_time: 70m, exp_samples: []}

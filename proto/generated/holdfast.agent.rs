@@ -3,6 +3,9 @@
 pub struct RecordRequest {
     #[prost(string, tag = "1")]
     pub checkpoint_id: ::prost::alloc::string::String,
+    /// The caller's HOST:PORT. While the agent is connected from there, the answer is UNAVAILABLE.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
 }
 impl ::prost::Name for RecordRequest {
     const NAME: &'static str = "RecordRequest";
@@ -489,6 +492,9 @@ pub struct AgentInfo {
     pub resources: ::prost::alloc::vec::Vec<super::super::mesos::v1::Resource>,
     #[prost(message, optional, tag = "7")]
     pub domain: ::core::option::Option<super::super::mesos::v1::DomainInfo>,
+    /// The part of `resources` that the machine no longer has.
+    #[prost(message, repeated, tag = "8")]
+    pub shortfall: ::prost::alloc::vec::Vec<super::super::mesos::v1::Resource>,
 }
 impl ::prost::Name for AgentInfo {
     const NAME: &'static str = "AgentInfo";

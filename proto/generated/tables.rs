@@ -48,6 +48,7 @@ Field { number: 4, name: "version", key: "\"version\":", kind: FieldKind::String
 Field { number: 5, name: "attributes", key: "\"attributes\":", kind: FieldKind::Message(MessageIndex(170)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Attribute>(), limit: Some(Limit::OtherEntries) },
 Field { number: 6, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(256)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 7, name: "domain", key: "\"domain\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 8, name: "shortfall", key: "\"shortfall\":", kind: FieldKind::Message(MessageIndex(256)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
 MessageTable { name: "holdfast.agent.AgentRecord", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "registration", key: "\"registration\":", kind: FieldKind::Message(MessageIndex(41)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -212,6 +213,7 @@ Field { number: 2, name: "run_rules", key: "\"run_rules\":", kind: FieldKind::St
 ] },
 MessageTable { name: "holdfast.agent.RecordRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "checkpoint_id", key: "\"checkpoint_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 2, name: "address", key: "\"address\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
 MessageTable { name: "holdfast.agent.Refused", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "reason", key: "\"reason\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },

@@ -33,12 +33,17 @@ impl Listing {
         json: Value,
     ) -> Self {
         let headers: Vec<_> = columns.split([',', '|']).map(str::trim).collect();
-        let default_columns = columns.split('|').take(1).flat_map(|it| it.split(',')).count();
+        let mut default_columns = columns.split('|').take(1).flat_map(|it| it.split(',')).count();
         let mut rows: Vec<_> = rows.into_iter().collect();
         if let Some(index) = headers.iter().position(|header| *header == "STATE") {
             for cell in rows.iter_mut().filter_map(|row| row.get_mut(index)) {
                 *cell = human::state(cell);
             }
+        }
+        // This column takes no room while all agents serve.
+        let last = default_columns - 1;
+        if headers[last] == "ABSENCE" && rows.iter().all(|row| row[last].is_empty()) {
+            default_columns = last;
         }
         Self { headers, default_columns, rows, json }
     }

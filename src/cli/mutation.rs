@@ -231,7 +231,7 @@ pub(super) fn accept_yes(command: Command) -> Command {
 /// Asks for confirmation on the terminal. Without a terminal, `--yes` is required.
 pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::Usage("this cannot be undone: add --yes".to_owned()));
+        return Err(Failure::Usage(format!("{} Confirm with --yes", escape::line(question))));
     }
     anstream::eprint!("{} [y/N] ", escape::line(question));
     let mut response = String::new();

@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """Measures, as root, the time until `doctor` names a failed disk, and the time in which an agent with
-1,000 volumes rebuilds its checkpoint, beside an ordinary restart."""
+1,000 volumes rebuilds its checkpoint or returns from a reinstallation, beside an ordinary restart."""
 
 import argparse
 import json
+import shutil
 import subprocess
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,6 +16,7 @@ from typing import Any
 from checks import run, seconds_until
 
 VOLUMES = 1000
+REINSTALL_SECONDS_MAX = 15
 
 
 class Host:
@@ -76,6 +79,24 @@ def rebuild_time(host: Host, files: int) -> None:
     print(f"{VOLUMES} volumes of {files} files: rebuild {rebuild:.2f} s, restart {restart:.2f} s")
 
 
+def reinstall_time(host: Host) -> None:
+    def files() -> set[tuple[Path, int, int]]:
+        return {(path, (stat := path.stat()).st_ino, stat.st_ctime_ns) for path in host.disk.rglob("*")}
+
+    before = files()
+    shutil.rmtree(host.work_dir)
+    with host.agent() as start:
+        registered = time.monotonic()
+        if host.available_volumes() != VOLUMES or len(host.ask("agent", "list")) != 1:
+            raise SystemExit("the reinstalled host lacks its volumes")
+        seconds = start + time.monotonic() - registered
+    if files() != before:
+        raise SystemExit("files on the data disk were copied or changed")
+    print(f"a reinstalled host serves {VOLUMES} volumes after {seconds:.2f} s; {len(before)} inodes are unchanged")
+    if seconds > REINSTALL_SECONDS_MAX:
+        raise SystemExit(f"the limit is {REINSTALL_SECONDS_MAX} s")
+
+
 def failure_time(host: Host) -> None:
     def is_reported() -> bool:
         return "agent_disk_failed" in json.dumps(host.ask("doctor"))
@@ -112,6 +133,7 @@ def main() -> None:
                 host.create_volumes()
             for files in 0, 100:
                 rebuild_time(host, files)
+            reinstall_time(host)
             with host.agent():
                 failure_time(host)
         finally:

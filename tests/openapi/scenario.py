@@ -193,6 +193,7 @@ def administration(agent):
     change("set_acls", {"permissive": True, "manage_acls": [rule]})
     call("check_permission", query={"action": "view_roles"})
     call("get_agent", agent_id=agent)
+    change("adopt_agent", agent_id=agent)
     change("set_agent_principal", {"principal": None}, agent_id=agent)
     change("start_drain", {"agent_id": agent})
     call("get_drain", agent_id=agent)

@@ -176,6 +176,9 @@ impl FaultProfile {
     /// Derives the profile from `seed`.
     pub(crate) fn from_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x000c_11ba_7e00);
+        if seed >= routine::FIRST_ABSENCE_SEED {
+            return Self::for_absences(&mut random, seed);
+        }
         if seed >= routine::FIRST_DATABASE_SEED {
             return Self::for_database(&mut random, seed);
         }
@@ -324,6 +327,7 @@ impl FaultProfile {
                 has_backups,
                 has_stops: seed >= routine::FIRST_STOP_SEED && !has_losses,
                 has_losses,
+                has_absences: false,
                 database: None,
             }),
         }
@@ -337,6 +341,18 @@ impl FaultProfile {
         // A partition hides a member's state for seconds, in which no decision could be judged.
         profile.faults.retain(|it| *it != Fault::AgentIsolated);
         Self { is_low_on_disk: false, fault_interval_ms: 1_500..9_000, ..profile }
+    }
+
+    /// Uses the smallest cluster that has room for a rescue.
+    fn for_absences(random: &mut StdRng, seed: u64) -> Self {
+        let mut profile = Self::for_routine(random, seed);
+        let parameters = profile.routine.as_mut().unwrap();
+        (parameters.members, parameters.max_unavailable, profile.size.agents) = (1, 1, 2);
+        (parameters.has_restore, parameters.has_absences) = (false, true);
+        parameters.has_backups = random.random_bool(0.5);
+        // The scenario must know since when an agent has been away, so it causes all their faults.
+        let faults = vec![Fault::MasterKilled, Fault::MasterPowerCut];
+        Self { faults, is_low_on_disk: false, ..profile }
     }
 
     /// Gives three seeds in eight a network fault that needs a setup of its own.

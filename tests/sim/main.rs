@@ -8,8 +8,9 @@
 //! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too. Seeds from
 //! 500,000 on run the liveness mode, in which the faults of a minority of the masters last. From
 //! 1,000,000 on they run the scenario of routine operations, with backups from 2,000,000 on,
-//! with lost machines and disks from 4,000,000 on, and with a replicated database
-//! from 5,000,000 on. Seeds from 400,000 to 499,999 roll all masters back.
+//! with lost machines and disks from 4,000,000 on, with a replicated database from 5,000,000 on,
+//! and with machines that return from 6,000,000 on.
+//! Seeds from 400,000 to 499,999 roll all masters back.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection
@@ -103,6 +104,14 @@ fn database() {
     seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_DATABASE);
 }
 
+/// Runs a few seeds that together have each kind of absence and of return.
+#[test]
+fn absences() {
+    let runs = seeds::run([0].map(|it| routine::FIRST_ABSENCE_SEED + it), 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_ABSENCES);
+}
+
 /// Runs a few seeds of the liveness mode, in which leaders give way for each kind of stall.
 #[test]
 fn liveness() {
@@ -140,7 +149,12 @@ fn administration() {
 #[test]
 fn same_seed_same_trace() {
     let first = env_number("SIM_FIRST", 1);
-    let scenarios = [routine::FIRST_SEED, routine::FIRST_LOSS_SEED, routine::FIRST_DATABASE_SEED];
+    let scenarios = [
+        routine::FIRST_SEED,
+        routine::FIRST_LOSS_SEED,
+        routine::FIRST_DATABASE_SEED,
+        routine::FIRST_ABSENCE_SEED,
+    ];
     for seed in (first..first + env_number("SIM_SEEDS", 1)).chain(scenarios) {
         let result = seeds::run([seed, seed], 2);
         let (one, two) = (result[0].trace(), result[1].trace());

@@ -14,6 +14,7 @@ use crate::clients::administrator::AdminObservations;
 use crate::clients::driller::DrillObservations;
 use crate::clients::leadership_probe::DualLeaders;
 use crate::routine::Routine;
+use crate::routine::absences::Host;
 use crate::routine::database::Database;
 
 /// A volume directory that an agent removed.
@@ -76,6 +77,27 @@ impl Observations {
         if let Err(violation) = check(routine) {
             self.violation.get_or_insert(violation);
         }
+    }
+
+    /// Traces an event of that scenario, and adds it to a counter.
+    pub(crate) fn count(&mut self, event: String, counter: &str) {
+        self.record_routine(event, |it| {
+            it.coverage.count(counter);
+            Ok(())
+        });
+    }
+
+    /// Returns a machine that the scenario of absences has changed.
+    pub(crate) fn host(&mut self, machine: u64) -> Option<&mut Host> {
+        self.routine.as_mut()?.hosts.get_mut(&machine)
+    }
+
+    /// Forgets the orders that the masters have not confirmed, which the agent executes again.
+    pub(crate) fn record_reinstall(&mut self, agent: u64, confirmed: Seq) {
+        let observed = self.agents.entry(agent).or_default();
+        observed.completed.retain(|seq, _| *seq <= confirmed);
+        observed.reported = None;
+        self.count(format!("a{agent} is reinstalled at order {confirmed}"), "reinstalls");
     }
 
     /// Returns the replicated database, if this is its scenario.

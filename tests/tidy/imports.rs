@@ -14,7 +14,8 @@ const LAYERS: [(&str, &str); 17] = [
     ("master/core/src/leader", "constraints types core"),
     (
         "master/src",
-        "keyring authorities config restore_report diagnostics fitness metrics api process offline",
+        "keyring authorities config restore_report diagnostics schedulers fitness metrics api \
+         process offline",
     ),
     (
         "master/src/api",

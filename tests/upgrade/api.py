@@ -17,11 +17,12 @@ SCHEDULER = "/api/v1/scheduler"
 
 def until(what: str, look: Callable[[], Any]) -> Any:
     """Polls `look` and returns its first true result."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
+    deadline, pause = time.monotonic() + DEADLINE_SECONDS, 0.01
     while not (found := look()):
         if time.monotonic() > deadline:
             sys.exit(f"not after {DEADLINE_SECONDS} s: {what}")
-        time.sleep(0.01)
+        time.sleep(pause)
+        pause = min(1.5 * pause, 0.25)
     return found
 
 

@@ -81,6 +81,8 @@ class Deployment:
         self.masters, self.agents = list(FIRST_MASTERS), list(FIRST_AGENTS)
         self.shared: list[tuple[str, str, str]] = []
         self.units: dict[tuple[str, str], subprocess.Popen[bytes]] = {}
+        # The command, such as `taskset`, through which a host starts its units.
+        self.wrappers: dict[str, str] = {}
         # Debian starts Prometheus at its installation.
         run(PROMETHEUS, "touch /etc/prometheus/prometheus.yml")
         run(PROMETHEUS, "install -d -o prometheus /var/lib/prometheus")
@@ -119,9 +121,9 @@ class Deployment:
                 require(drill.wait(hosts.DEADLINE) == 0, "the timer's service has failed")
             case ["systemctl", "enable", "--now", name] | ["systemctl", "start", name]:
                 # The agents share one kernel.
-                own = f"--cgroups-root {hosts.cgroups_root(host)}" if "agent" in name else ""
+                own = hosts.kernel_flags(host) if "agent" in name else ""
                 unit = ROOT / f"packaging/systemd/{name}.service"
-                self.units[host, name] = installed.start(host, unit, own)
+                self.units[host, name] = installed.start(host, unit, own, self.wrappers.get(host, ""))
             case ["systemctl", "stop", name] | ["systemctl", "disable", "--now", name]:
                 self.units[host, name].terminate()
                 self.units[host, name].wait(hosts.DEADLINE)

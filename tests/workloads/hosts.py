@@ -15,6 +15,8 @@ AGENTS = [f"192.0.2.{number}" for number in range(11, 17)]
 NAMES = {}
 # Further flags of each host.
 FLAGS = {}
+# The command with which a host mounts further disks when it boots.
+MOUNTS = {}
 # The number of power cuts of each host, which gives it its boot id.
 POWER_CUTS = Counter()
 # The servers that `run` installs outside the system's directories, and the users of their packages.
@@ -60,6 +62,29 @@ def holdfast(line, **options):
 
 def query(line):
     return json.loads(holdfast(line + " -o json"))
+
+
+def absence(listed: dict) -> str | None:
+    """Returns `planned`, `brief` or `lost` for a listed agent or volume that does not serve."""
+    return (listed.get("absence") or {}).get("kind")
+
+
+def await_timeout(host: str) -> None:
+    """Waits until an agent's absence is no longer brief. No earlier advice gives up its data."""
+
+    def look() -> None:
+        kinds = [absence(it) for it in query("agent list") if it["hostname"] == name(host)]
+        require(kinds in (["lost"], ["planned"]), f"the absence of {host} is {kinds}")
+
+    until(look)
+
+
+def scalar(resource: str, amount: int) -> dict:
+    return {"name": resource, "type": "SCALAR", "scalar": {"value": amount}}
+
+
+def path_disk(root: str, size: int) -> dict:
+    return scalar("disk", size) | {"disk": {"source": {"type": "PATH", "path": {"root": root}}}}
 
 
 def shell(script):
@@ -177,16 +202,22 @@ def cgroups(host):
     return sorted({it.resolve() for it in found}, reverse=True)
 
 
+def kernel_flags(host: str) -> str:
+    return f"--cgroups-root {cgroups_root(host)} --boot-id boot-{POWER_CUTS[host]}"
+
+
 def boot(host):
     kind = "master" if host in MASTERS else "agent"
     line = f"./holdfast {kind} --config cluster/hosts/{name(host)}/{kind}.toml {FLAGS.get(host, '')}"
     if kind == "agent":
         line += " --isolation auto"
-        line += f" --dns-listen {host}:53 --cgroups-root {cgroups_root(host)} --boot-id boot-{POWER_CUTS[host]}"
+        line += f" --dns-listen {host}:53 {kernel_flags(host)}"
     else:
         line = f"setpriv --reuid {MASTER_UID} --regid {MASTER_UID} --clear-groups {line}"
     # A copy of another host's mount would keep that file system in memory through its power cut.
     script = "".join(f"umount cluster/data/{name(it)}; " for it in AGENTS if it != host)
+    if host in MOUNTS:
+        script += f"{MOUNTS[host]}; "
     if Path(f"{host}.hosts").exists():
         script += f"mount --bind {host}.hosts /etc/hosts; "
     script += f"mount --bind host.conf /etc/resolv.conf; hostname localhost; {line} >> {host}.log 2>&1 &"

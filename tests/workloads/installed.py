@@ -15,6 +15,7 @@ from pathlib import Path
 import hosts
 
 ROOT = Path(__file__).resolve().parents[2]
+MASTER_DIR = "/var/lib/holdfast/master"
 SSH = """#!/bin/sh -e
 until [ -e "/run/netns/$1" ]; do shift; done
 host=$1; shift
@@ -55,13 +56,9 @@ def add(host: str) -> None:
         Path("/run/hosts", host, folder).mkdir(parents=True)
 
 
-def work_dir(host: str) -> Path:
-    return Path("/run/hosts", host, "var/lib/holdfast/master")
-
-
-def mount_disk(host: str, image: str = "") -> None:
-    """Replaces the disk of a stopped master, by default with an empty one that root owns."""
-    folder = work_dir(host)
+def mount_disk(host: str, image: str = "", at: str = MASTER_DIR) -> None:
+    """Replaces a disk of a stopped host, by default with an empty one that root owns."""
+    folder = Path(f"/run/hosts/{host}{at}")
     if folder.is_mount():
         hosts.shell(f"umount {folder}")
     if not image:
@@ -70,9 +67,9 @@ def mount_disk(host: str, image: str = "") -> None:
     hosts.shell(f"mkdir -p {folder}; mount -o loop,noinit_itable {image} {folder}")
 
 
-def copy_disk(host: str) -> str:
-    """Returns an image of a running master's disk, like the snapshot of a virtual machine."""
-    folder, copy = work_dir(host), f"/run/disks/{uuid.uuid4()}"
+def copy_disk(host: str, at: str = MASTER_DIR) -> str:
+    """Returns an image of a mounted disk, like the snapshot of a virtual machine."""
+    folder, copy = f"/run/hosts/{host}{at}", f"/run/disks/{uuid.uuid4()}"
     hosts.shell(f"""
         device=$(findmnt -no SOURCE --mountpoint {folder}); image=$(losetup -nO BACK-FILE $device)
         fsfreeze -f {folder}; trap 'fsfreeze -u {folder}' EXIT
@@ -85,7 +82,7 @@ def run(host: str | None, script: str) -> str:
     return str(hosts.output(*(["/usr/local/bin/ssh", host] if host else ["sh", "-ec"]), script))
 
 
-def start(host: str, unit: Path, flags: str = "") -> subprocess.Popen[bytes]:
+def start(host: str, unit: Path, flags: str = "", wrapper: str = "") -> subprocess.Popen[bytes]:
     keys: dict[str, list[str]] = defaultdict(list)
     for line in unit.read_text().replace("%S", "/var/lib").splitlines():
         key, _, value = line.partition("=")
@@ -105,7 +102,7 @@ def start(host: str, unit: Path, flags: str = "") -> subprocess.Popen[bytes]:
     if keys["ProtectSystem"] == ["strict"]:
         lines.append("mount -o remount,bind,ro /mnt")
     *earlier, last = (it.removeprefix("-") for it in keys["ExecStart"])
-    script = shlex.quote("\n".join([*earlier, f"exec {last} {flags}"]))
+    script = shlex.quote("\n".join([*earlier, f"exec {wrapper} {last} {flags}"]))
     lines.append(
         f"exec setpriv --reuid {user} --regid $(id -g {user}) --clear-groups sh -ec {script}"
     )

@@ -58,7 +58,7 @@ def by_importance(trial: Trial) -> list[str]:
 
 
 def lose(trial: Trial, count: int, alive: list[str]) -> list[str]:
-    """Cuts the power of hosts, and follows the advice until the leader has noticed all of them."""
+    """Cuts the power of hosts, and follows the advice until the leader counts all of them as lost."""
     lost = until(lambda: by_importance(trial))[:count]
     print(f"  {' and '.join(lost)} lost power")
     hosts.resolve_through([it for it in alive if it not in lost])
@@ -68,7 +68,7 @@ def lose(trial: Trial, count: int, alive: list[str]) -> list[str]:
             cut(host)
 
     def is_noticed() -> None:
-        left = [it for it in query("agent list") if it["state"] == "active"]
+        left = [it for it in query("agent list") if hosts.absence(it) != "lost"]
         require(len(left) == len(alive) - count, holdfast("agent list"))
 
     follow(is_noticed)

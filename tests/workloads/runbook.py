@@ -5,7 +5,6 @@ client guide's watcher must end equal to the cluster's state. A loss may take on
 """
 
 import json
-import os
 import shlex
 import shutil
 import sys
@@ -29,13 +28,11 @@ from deployment import (
     run_steps,
 )
 from holdfast import Client
-from hosts import holdfast, output, query, require, until
-from installed import ROOT, run
-from keeper import Keeper
-from soak.journal import Journal
+from hosts import holdfast, query, require, until
+from installed import run
+from owners import PASSWORD, Ledger, Postgres
 
 RUNBOOK = "backups/restoring.md"
-PASSWORD = "set-on-the-first-day"
 # The runbook's new host, in the test's network.
 EXAMPLE_HOST = "192.0.2.7"
 
@@ -78,17 +75,7 @@ class Watcher(threading.Thread):
 class Runbook(Deployment):
     def __init__(self) -> None:
         super().__init__()
-        self.rows = 0
         self.volumes: set[str] = set()
-
-    def sql(self, text: str) -> str:
-        """Needs no master."""
-        words = "psql", "-XAt", "-h", self.database, "-p", self.port, "-U", "postgres", "-c", text
-        return str(output(*words, env=os.environ | {"PGPASSWORD": PASSWORD})).strip()
-
-    def write_row(self) -> None:
-        self.rows += 1
-        self.sql(f"insert into rows values ({self.rows})")
 
     def add_volume(self) -> None:
         name = f"v{len(self.volumes)}"
@@ -97,22 +84,12 @@ class Runbook(Deployment):
         self.volumes.add(name)
         until(self.watcher.check)
 
-    def keeper_flags(self) -> list[str]:
-        return [
-            f"--master={','.join(f'{it}:5050' for it in self.masters)}",
-            "--credential=config/holdfast/imported/ledger.json",
-            f"--tls-ca={query('context show')['tls-ca']}",
-        ]
-
     def processes(self) -> tuple[str, str]:
-        return self.keeper.latest().id, self.sql("select pg_postmaster_start_time()")
+        return self.keeper.latest().id, self.postgres.sql("select pg_postmaster_start_time()")
 
     def check_work(self) -> None:
-        self.write_row()
-        require(self.sql("select count(*) from rows") == str(self.rows), "PostgreSQL lost rows")
-        until(self.keeper.check)
-        count = self.keeper.latest().count
-        until(lambda: require(self.keeper.latest().count > count, "the task does not write"))
+        self.postgres.check()
+        self.keeper.check()
         require(self.processes() == self.started, f"one of {self.started} has restarted")
         found = {it["id"] for it in query("volume list") if it["restorable_for"] is None}
         require(self.volumes <= found, f"volumes are lost: {self.volumes - found}")
@@ -126,16 +103,7 @@ class Runbook(Deployment):
         shutil.rmtree("production")
         self.watcher = Watcher()
         self.watcher.start()
-        holdfast("secret set postgres-password --role db --from-file -", input=PASSWORD)
-        holdfast("service apply -f - --wait", input=(ROOT / "examples/postgres.yaml").read_text())
-        address = holdfast("task exec postgres-0 -- printenv PGHOST PGPORT")
-        self.database, self.port = address.split()
-        self.sql("create table rows (number int primary key)")
-        Path("ledger.toml").write_text(holdfast("principal create ledger --role ledger"))
-        holdfast("context import ledger.toml")
-        journal = Journal(Path("ledger.journal").resolve())
-        self.keeper = Keeper("ledger", journal, self.keeper_flags())
-        until(self.keeper.check)
+        self.postgres, self.keeper = Postgres(), Ledger(self.masters)
         self.started = self.processes()
         self.check_work()
 
@@ -151,7 +119,7 @@ class Runbook(Deployment):
             unit.kill()
         for unit in units:
             unit.wait()
-        self.write_row()
+        self.postgres.write()
         self.typed.clear()
 
     def join_the_others(self) -> None:
@@ -214,7 +182,7 @@ class Runbook(Deployment):
         script = blocks(f"{RUNBOOK}#New machines")[0]
         self.follow(script.replace(EXAMPLE_HOST, self.masters[0]), self.masters[0])
         self.join_the_others()
-        self.keeper.flags = self.keeper_flags()
+        self.keeper.flags = Ledger.access(self.masters)
         self.keeper.restart()
         self.finish(limit=14)
         self.update_prometheus()

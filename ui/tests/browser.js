@@ -129,7 +129,7 @@ test("markup in a label stays text", async () => {
 });
 
 test("a volume is created, resized, protected, destroyed, restored and moved", async () => {
-  await act("Create volume", { "Volume id": "v1", Size: "64" }, "Volume created");
+  await act("Create volume", { "Volume id": "v1", Size: "0.0625GiB" }, "Volume created");
   // The second size needs more disk than is reserved.
   for (const size of [128, 300, 100]) {
     await act("Resize", { Size: String(size) }, "Volume resized");
@@ -244,6 +244,7 @@ test("the overview leads with the viewer's services, those with problems first",
   assert.deepEqual(await column("Service", team), ["cart"]);
   assert.doesNotMatch(await team.locator("main").innerText(), /feed|not view/);
   await see(".tiles", "Tasks: 1", team);
+  await see(".tiles", /Masters answering\s*\d of \d.*Agents connected/s, team);
   for (const path of ["services/feed", "services/feed/events", "actions/edit?service=feed"]) {
     assert.equal((await team.request.get(`/ui/${path}`)).status(), 404, path);
   }
@@ -561,6 +562,7 @@ test("an agent is drained and reactivated, also under a host name", async () => 
   await page.getByRole("link", { name: "(S1)" }).click();
   await act("Drain", { "Longest grace period": "1s" }, "Drain started");
   await see(".title .badge", "drained");
+  await see(".notice", /Host .*drain/);
   await act("Reactivate", null, "Agent reactivated");
 });
 

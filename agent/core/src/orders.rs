@@ -16,6 +16,7 @@ use agent_protocol::message::{Order, OrderResult, Outcome};
 use agent_protocol::usage::size_bytes;
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::resource::value::Scalar;
 use resources::set::Resources;
 use resources::types::id::Seq;
 use resources::types::raw_message::RawMessage;
@@ -25,6 +26,10 @@ use super::event::{
     VolumeStep, Write, operation_name, touches_directories,
 };
 use super::{BATCH_ORDERS_MAX, Core, PENDING_ORDERS_MAX};
+
+/// Tasks may exceed the detected memory by 1/20. A new kernel reports slightly less, which must not
+/// keep a task of a fully reserved machine from starting.
+const MEMORY_TOLERANCE_DIVISOR: i64 = 20;
 
 /// The batch that is being executed.
 #[derive(Debug, Default)]
@@ -260,6 +265,7 @@ impl Core {
                 unavailable
                     .or_else(|| self.copies.rejection_reason(launch))
                     .or_else(|| self.tasks.rejection_reason(launch))
+                    .or_else(|| self.exceeded_capacity(&needed))
             }
             // The master normally rejects this before it becomes an order.
             Operation::Destroy { volumes } => {
@@ -273,6 +279,30 @@ impl Core {
             | Operation::Grow { .. }
             | Operation::Shrink { .. } => None,
         }
+    }
+
+    /// Returns why a launch does not fit a machine that has fewer CPUs or less memory than it
+    /// declares. A smaller disk stops no task, because the data is already on it.
+    fn exceeded_capacity(&self, needed: &Resources) -> Option<String> {
+        let mut shortfall = self.identity.info.shortfall.iter().filter(|it| it.name != "disk");
+        shortfall.find_map(|lacking| {
+            let name = lacking.name.as_str();
+            let wanted = needed.scalar(name)?;
+            let capacity = self.total.scalar(name)?.saturating_sub(lacking.value.quantity());
+            let used = self
+                .tasks
+                .used()
+                .filter(|it| it.name == lacking.name)
+                .map(|it| it.value.quantity());
+            let used = used.fold(Scalar::ZERO, Scalar::saturating_add);
+            let slack = if name == "mem" { capacity.milli() / MEMORY_TOLERANCE_DIVISOR } else { 0 };
+            (used.saturating_add(wanted).milli() > capacity.milli() + slack).then(|| {
+                format!(
+                    "the task needs {name} {wanted}, but the machine now has {capacity}, with \
+                     {used} in use; enlarge the machine, or move or shrink its tasks"
+                )
+            })
+        })
     }
 
     /// Returns whether an order may fail without proving that agent and master have diverged. A

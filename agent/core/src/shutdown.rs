@@ -47,7 +47,8 @@ impl Core {
     pub(super) fn on_removed(&mut self, reason: &str, actions: &mut Vec<Action>) {
         let reason = format!(
             "the master refused this agent: {reason}; its tasks are ended, nothing was removed \
-             from its disk; another --work-dir starts a new agent"
+             from its disk; `holdfast agent adopt` takes it back, and another --work-dir starts a \
+             new agent"
         );
         self.shutdown.exit_reason = Some(reason.clone());
         self.tasks.retire();

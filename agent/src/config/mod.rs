@@ -138,7 +138,7 @@ pub struct Flags {
     /// File to which this process's log is redirected; served as /slave/log
     #[arg(long, value_name = "FILE")]
     pub external_log_file: Option<String>,
-    /// Changes allowed at a restart: equal (none) or additive (more resources or attributes)
+    /// Flag changes allowed at a restart: equal (none) or additive (more resources or attributes)
     #[arg(long, value_name = "equal|additive", default_value = "equal")]
     pub reconfiguration_policy: String,
     /// Boot id of the host, used to detect reboots; default: the kernel's

@@ -15,7 +15,9 @@ use tracing::{error, info};
 use super::handle::Input;
 use crate::core::event::Event;
 use crate::storage::health;
+use crate::storage::volumes::Volumes;
 use crate::storage::volumes::directory::{is_unmounted, open_root};
+use crate::storage::volumes::presence::is_released;
 use crate::watchdog::{Subject, Watchdog};
 
 /// Time between writes.
@@ -31,6 +33,7 @@ const START_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) fn start(
     work_dir: &Path,
     info: &AgentInfo,
+    volumes: &Volumes,
     watchdog: &Arc<Watchdog>,
     inputs: &mpsc::Sender<Input>,
 ) -> io::Result<()> {
@@ -40,7 +43,8 @@ pub(super) fn start(
         let path = root.as_ref().map_or_else(|| work_dir.to_owned(), |root| work_dir.join(root));
         let disk = Disk { root, path: path.display().to_string() };
         let (watchdog, inputs, pending) = (Arc::clone(watchdog), inputs.clone(), pending.clone());
-        let mut probe = Probe { disk, path, watchdog, inputs, failure: None };
+        let mut probe =
+            Probe { disk, path, volumes: volumes.clone(), watchdog, inputs, failure: None };
         super::spawn("agent-disk", move || {
             probe.update(0);
             drop(pending);
@@ -58,6 +62,7 @@ pub(super) fn start(
 struct Probe {
     disk: Disk,
     path: PathBuf,
+    volumes: Volumes,
     watchdog: Arc<Watchdog>,
     inputs: mpsc::Sender<Input>,
     failure: Option<Failure>,
@@ -72,11 +77,12 @@ struct Failure {
 impl Probe {
     fn update(&mut self, confirmations: usize) {
         let found = self.test();
+        let is_unchanged = found.is_some() == self.failure.is_some();
         let is_confirmed = |_| {
             std::thread::sleep(CONFIRMATION_INTERVAL);
             self.test().is_some() == found.is_some()
         };
-        if found.is_some() == self.failure.is_some() || !(0..confirmations).all(is_confirmed) {
+        if is_unchanged || !(0..confirmations).all(is_confirmed) {
             return;
         }
         let (path, error) = (&self.disk.path, found.as_ref().map(|it| it.error.clone()));
@@ -90,7 +96,7 @@ impl Probe {
         drop(self.inputs.blocking_send(Input::Event(event)));
     }
 
-    fn test(&self) -> Option<Failure> {
+    fn test(&mut self) -> Option<Failure> {
         let _watch = self.watchdog.watch(Subject::Disk(self.disk.clone()));
         let failure = match self.disk.root {
             Some(_) => health::volume_disk_failure(&self.path),
@@ -104,6 +110,11 @@ impl Probe {
             );
             return Some(Failure { error: error.to_string(), is_mount_point });
         }
+        let is_released = is_released(&self.path);
+        if let Err(error) = self.volumes.check_disk(&self.path) {
+            return Some(Failure { error, is_mount_point: false });
+        }
+        self.failure.iter_mut().for_each(|it| it.is_mount_point &= !is_released);
         // While a disk is unmounted for its repair, the write goes to another one or nowhere.
         self.failure.clone().filter(|failure| {
             !open_root(&self.path).is_ok_and(|it| !(failure.is_mount_point && is_unmounted(&it)))

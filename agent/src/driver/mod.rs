@@ -91,7 +91,7 @@ impl Driver {
             recovered;
         let work_dir = &launch_context.work_dir;
         host_monitor::start(work_dir, &core.identity().info, tls.clone(), inputs.clone())?;
-        disk_probe::start(work_dir, &core.identity().info, &watchdog, &inputs)?;
+        disk_probe::start(work_dir, &core.identity().info, &volumes, &watchdog, &inputs)?;
         let reports = inputs.clone();
         let report = move |report| drop(reports.try_send(Input::Event(Event::Transfer(report))));
         let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);

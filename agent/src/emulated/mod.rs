@@ -97,6 +97,7 @@ pub async fn emulate(
         version: edge::version::MESOS_VERSION.to_owned(),
         attributes: config.attributes.clone(),
         resources: config.resources.iter().cloned().collect(),
+        shortfall: Vec::new(),
         domain: config.domain.clone().map(Box::new),
     };
     let runner = machine.as_ref().map(|machine| Runner::new(machine.processes.clone()));
@@ -191,6 +192,14 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
         loop {
             if repair_at.take_if(|at| *at <= Instant::now()).is_some() {
                 self.step(disk_changed(None));
+            }
+            // The core ignores checks during a batch, so they are repeated after every input.
+            let is_repaired = failure_time.is_some() && repair_at.is_none();
+            if let Some(storage) = self.storage.as_ref().filter(|_| is_repaired) {
+                let checks = storage.find_returned(&self.core);
+                if !checks.is_empty() {
+                    self.step(Event::VolumesChecked(checks));
+                }
             }
             let tick = self.core.next_tick().and_then(|at| self.started_at.checked_add(at));
             let end = self.runner.as_ref().and_then(|runner| runner.processes.next_event());

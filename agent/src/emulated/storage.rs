@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep_until};
 
 use agent_protocol::backup::{BackupWork, WorkStatus};
-use agent_protocol::message::{AgentInfo, Fence};
+use agent_protocol::message::{AgentInfo, AgentRecord, Fence};
 use agent_protocol::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
 use resources::set::Resources;
@@ -19,10 +19,14 @@ use resources::types::id::{CheckpointId, OperationId, Seq};
 use super::{EmulatedEvent, Processes};
 use crate::config::Config;
 use crate::core::Core;
-use crate::core::event::{CreateSource, Event, Identity, Marker, VolumeRecord, VolumeStep, Write};
+use crate::core::event::{
+    CreateSource, Event, Identity, Marker, VolumeCheck, VolumeKey, VolumeRecord, VolumeStep, Write,
+};
 use crate::startup::progress::Progress;
-use crate::startup::recovery;
-use crate::storage::checkpoint::{Checkpoint, StartRecord, Storage, Stored};
+use crate::startup::{hardware, reconfiguration, recovery};
+use crate::storage::checkpoint::{Checkpoint, StartRecord, Storage, Stored, path_of};
+
+const BOOT_ID: &str = "simulated";
 
 /// The simulated machine of an agent. All its behaviour is determined by a seed.
 pub struct SimulatedMachine {
@@ -54,14 +58,27 @@ impl SimulatedMachine {
         let (checkpoint, stored) = opened;
         Ok(Self { seed, processes, checkpoint, stored, directories })
     }
+
+    /// Returns the checkpoint file of a reinstalled host. It is built in the real directory
+    /// `scratch`.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn rebuilt_file(record: &AgentRecord, scratch: &Path) -> Result<Vec<u8>, String> {
+        let total: Resources = record.total.iter().collect();
+        Checkpoint::rebuild(scratch, record, &total, BOOT_ID, None)
+            .map_err(|error| error.to_string())?;
+        std::fs::read(path_of(scratch)).map_err(|error| error.to_string())
+    }
 }
 
 /// Volume directories that outlive their agent.
 pub trait Directories: Send + Sync + 'static {
     /// Returns the duration of the next change.
     fn latency(&self) -> Duration;
-    /// Returns for how long from now the disk returns errors, after which it is empty. A starting
-    /// agent asks once.
+    /// Returns for how long from now the disk returns errors or is not mounted. A starting agent
+    /// asks once.
     fn failure_time(&self) -> Option<Duration>;
     /// Durably creates a volume's directory and returns its inode number. An existing one is kept.
     ///
@@ -149,23 +166,41 @@ impl EmulatedStorage {
         info: AgentInfo,
         config: &Config,
     ) -> Result<(Self, Core), String> {
-        let SimulatedMachine { seed, checkpoint, stored, directories, .. } = machine;
-        let total = recovery::apply_to_declared(&stored, &info, Path::new("checkpoint"));
+        let SimulatedMachine { seed, checkpoint, mut stored, directories, .. } = machine;
+        let (info, path) =
+            (hardware::cover(config, &stored, BOOT_ID, info), Path::new("checkpoint"));
+        let total = recovery::apply_to_declared(&stored, &info, path);
         let total = total.map_err(|error| error.to_string())?;
+        // With one boot id, a change that would need a new agent id is an error.
+        reconfiguration::compare(config, &stored, &info, BOOT_ID, path)
+            .map_err(|error| error.to_string())?;
+        let last = stored.last_start.as_ref().map(|(_, info)| info);
+        hardware::expect_failures(last, &info, &mut stored.durable, &checkpoint)
+            .map_err(|error| error.to_string())?;
         let boot_counter = stored.boot_counter + 1;
         let start = StartRecord {
             stored: &stored,
             boot_counter,
-            boot_id: "simulated",
+            boot_id: BOOT_ID,
             info: &info,
             total: &total,
             forgets_agent_id: false,
+            explicit_names: Vec::new(),
         };
         checkpoint.start(&start).map_err(|failure| failure.to_string())?;
         let (checkpoint_id, mut durable) = (stored.checkpoint_id, stored.durable);
         let is_created_after = |volume: &Resource, seq| directories.is_created_after(volume, seq);
         recovery::drop_stale_intents(is_created_after, &mut durable, &checkpoint)
             .map_err(|error| error.to_string())?;
+        // A rebuilt checkpoint lacks the inodes.
+        for (key, record) in &mut durable.volumes {
+            if record.marker == Marker::UNKNOWN
+                && let Some(volume) = total.find_volume(&key.role, &key.id)
+                && let Some(inode) = directories.find(volume)
+            {
+                record.marker = Marker::new(1, inode);
+            }
+        }
         let check = |volume: &Resource, record: &VolumeRecord| match directories.find(volume) {
             Some(inode) if inode == record.marker.inode => Ok(()),
             Some(_) => Err("another directory than the one made".to_owned()),
@@ -191,6 +226,18 @@ impl EmulatedStorage {
             _ => None,
         });
         Ok(events.collect())
+    }
+
+    /// Returns a passed check for each unavailable volume whose directory is there.
+    pub(super) fn find_returned(&self, core: &Core) -> Vec<VolumeCheck> {
+        let recorded = core.recorded_volumes();
+        let checks = core.unavailable().filter_map(|it| {
+            let key = VolumeKey::of(&it.volume)?;
+            let record = recorded.get(&key)?.1;
+            let is_back = self.directories.find(&it.volume) == Some(record.marker.inode);
+            is_back.then_some(VolumeCheck { key, record, problem: None, flaw: None })
+        });
+        checks.collect()
     }
 
     /// Starts a directory change.

@@ -56,7 +56,9 @@ async fn call(
     channel: Channel,
     checkpoint_id: &CheckpointId,
 ) -> Result<AgentRecord, AttemptOutcome> {
-    let mut request = Request::new(RecordRequest { checkpoint_id: checkpoint_id.to_string() });
+    let address = format!("{}:{}", config.advertise.host, config.advertise.port);
+    let mut request =
+        Request::new(RecordRequest { checkpoint_id: checkpoint_id.to_string(), address });
     if let Some(header) = authorization(config) {
         request.metadata_mut().insert("authorization", header);
     }

@@ -4,25 +4,19 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use tracing::{info, warn};
+use tracing::warn;
 
 use resources::format::parse;
 use resources::resource::Resource;
-use resources::set::Resources;
 
 use crate::RunError;
-use crate::config::{Config, ReconfigurationPolicy};
+use crate::config::Config;
 
 const MB: u64 = 1 << 20;
 const GB_IN_MB: u64 = 1_024;
 
-/// A detected amount within 1/20 of the previous one counts as unchanged. A new kernel or file
-/// system version reports slightly different capacities.
-const DRIFT_DIVISOR: i64 = 20;
-
-/// Returns the resources from the flag plus the detected ones for omitted names. Small drifts from
-/// the amounts of the last start are ignored.
-pub(crate) fn resources(config: &Config, last: &[Resource]) -> Result<Vec<Resource>, RunError> {
+/// Returns the resources from the flag plus the detected ones for omitted names.
+pub(crate) fn resources(config: &Config) -> Result<Vec<Resource>, RunError> {
     let mut resources: Vec<Resource> = config.resources.iter().cloned().collect();
     let is_absent = |name: &str| !config.resource_names.contains(name);
     let mut detected = Vec::new();
@@ -43,33 +37,8 @@ pub(crate) fn resources(config: &Config, last: &[Resource]) -> Result<Vec<Resour
     }
     let detected = parse::resources_text(&detected.join(";"), &config.default_role)
         .map_err(|error| RunError::Detection(error.to_string()))?;
-    let detected = detected.iter().cloned().collect();
-    resources.extend(ignore_drift(detected, last, config.reconfiguration_policy));
+    resources.extend(detected.iter().cloned());
     Ok(resources)
-}
-
-fn ignore_drift(
-    mut found: Vec<Resource>,
-    last: &[Resource],
-    policy: ReconfigurationPolicy,
-) -> Vec<Resource> {
-    let last: Resources = last.iter().collect();
-    for resource in found.iter_mut().filter(|r| matches!(r.name.as_str(), "mem" | "disk")) {
-        let Some(before) = last.counterpart(resource) else { continue };
-        let amounts = before.value.as_scalar().zip(resource.value.as_scalar());
-        let Some((old, new)) = amounts.map(|(old, new)| (old.milli(), new.milli())) else {
-            continue;
-        };
-        let is_drift = old != new && (old - new).abs() <= old / DRIFT_DIVISOR;
-        if is_drift && (new < old || policy == ReconfigurationPolicy::Equal) {
-            info!(
-                detected = %resource.human().mib(), counts_as = %before.human().mib(),
-                "ignoring a small resource drift"
-            );
-            resource.value = before.value.clone();
-        }
-    }
-    found
 }
 
 /// Leaves `reserve` to the system if the total reaches `threshold`, and half otherwise, as Mesos
@@ -104,29 +73,11 @@ pub(crate) fn boot_id(config: &Config) -> String {
 
 #[cfg(test)]
 mod tests {
-    use resources::types::role::Role;
-
     use super::*;
 
     #[test]
     fn detection_leaves_a_reserve_for_the_system() {
         assert_eq!(usable_mb(16_384, 1_024, 2_048), 15_360);
         assert_eq!(usable_mb(1_000, 1_024, 2_048), 500);
-    }
-
-    #[test]
-    fn a09_small_drift_keeps_what_was_detected_first() {
-        let set = |text: &str| -> Vec<Resource> {
-            parse::resources_text(text, &Role::star()).unwrap().iter().cloned().collect()
-        };
-        let last = set("cpus:4;mem:10000;disk:1000000;ports:[1-9]");
-        for (policy, detected, expected) in [
-            (ReconfigurationPolicy::Equal, "mem:9990;disk:1000100", "mem:10000;disk:1000000"),
-            (ReconfigurationPolicy::Equal, "mem:9400;disk:1060000", "mem:9400;disk:1060000"),
-            (ReconfigurationPolicy::Additive, "mem:9990;disk:1050000", "mem:10000;disk:1050000"),
-            (ReconfigurationPolicy::Equal, "cpus:5;ports:[1-8]", "cpus:5;ports:[1-8]"),
-        ] {
-            assert_eq!(ignore_drift(set(detected), &last, policy), set(expected), "{detected}");
-        }
     }
 }

@@ -4,10 +4,11 @@
 
 use agent_protocol::message::AgentInfo;
 use resources::cluster::compatibility::{additive_attributes, equal_attributes};
+use resources::resource::Resource;
 use resources::set::Resources;
 use tracing::warn;
 
-use super::{detect, reconfiguration};
+use super::{detect, hardware, reconfiguration};
 use crate::RunError;
 use crate::config::Config;
 
@@ -33,9 +34,10 @@ pub(crate) fn choose(config: &Config, last: Option<&AgentInfo>) -> Result<Config
     if let Some((resources, resource_names)) = config.literal.resources.clone() {
         let literal = Config { resources, resource_names, ..chosen.clone() };
         let old: Resources = last.resources.iter().collect();
-        // Detected amounts may have changed too, so neither reading needs to fit completely.
+        // The flag may have changed too, so neither reading needs to fit completely.
         let fit = |config: &Config| -> Result<_, RunError> {
-            let new: Resources = detect::resources(config, &last.resources)?.iter().collect();
+            let is_detected = |it: &Resource| hardware::is_detected(config, it);
+            let new = hardware::with_last_amounts(&detect::resources(config)?, last, is_detected);
             Ok((new == old, old.iter().filter(|resource| new.contains_one(resource)).count()))
         };
         if fit(&literal)? > fit(config)? {
@@ -61,7 +63,7 @@ mod tests {
     use crate::startup::recovery::describe_agent;
 
     fn info(config: &Config) -> AgentInfo {
-        describe_agent(config, detect::resources(config, &[]).unwrap())
+        describe_agent(config, detect::resources(config).unwrap())
     }
 
     #[test]

@@ -45,7 +45,16 @@ impl Rebuild {
     /// Finds out which agent the work directory belongs to, and changes nothing. Returns `None` if
     /// its checkpoint is sound.
     pub(crate) fn begin(config: &Config) -> Result<Option<Self>, RunError> {
+        Self::begin_as(config, None)
+    }
+
+    /// Like [`Self::begin`], for a caller that may know the agent already.
+    pub(super) fn begin_as(
+        config: &Config,
+        known: Option<CheckpointId>,
+    ) -> Result<Option<Self>, RunError> {
         let io_error = |source| RunError::io(&config.work_dir, source);
+        durable::create_dir_all(&config.work_dir, 0o777).map_err(io_error)?;
         let work_dir = config.work_dir.canonicalize().map_err(io_error)?;
         duplicate::check(&work_dir)?;
         let lock = Lock(File::open(&work_dir).map_err(io_error)?);
@@ -61,8 +70,8 @@ impl Rebuild {
             Err(error) => return Err(error.into()),
         }
         let found = find_volumes(&work_dir, &config.resources);
-        let checkpoint_id = identify(&work_dir, &found)?;
-        info!(%checkpoint_id, "asking the masters for the record of this agent");
+        let checkpoint_id = known.map_or_else(|| identify(&work_dir, &found), Ok)?;
+        info!(%checkpoint_id, "rebuilding the checkpoint from the masters' record");
         Ok(Some(Self { checkpoint_id, work_dir, found, _lock: lock }))
     }
 
@@ -115,7 +124,8 @@ fn identify(work_dir: &Path, found: &[FoundVolume]) -> Result<CheckpointId, RunE
     let owners: BTreeSet<&CheckpointId> = found.iter().map(|it| &it.owner).collect();
     if let Some(id) = recorded.and_then(|it| CheckpointId::parse(it).ok()) {
         // Agents may share a credential, so the masters would serve another agent's record too.
-        let Some(other) = found.first().filter(|_| !owners.contains(&id)) else { return Ok(id) };
+        let other = found.iter().find(|it| it.work_dir.as_deref() == Some(work_dir));
+        let Some(other) = other.filter(|_| !owners.contains(&id)) else { return Ok(id) };
         return Err(RunError::Rebuild(format!(
             "meta/checkpoint_id names {id}, but {} was created by {}; remove that file if it is \
              wrong, or else move the volumes of the earlier agent aside",

@@ -11,9 +11,11 @@ use agent_protocol::message::AgentInfo;
 use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::format::{downgrade, parse};
 use resources::operation::conversion::CheckpointMismatch;
+use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::role::Role;
 
+use super::hardware;
 use crate::RunError;
 use crate::config::{Config, ReconfigurationPolicy};
 use crate::storage::checkpoint::Stored;
@@ -59,7 +61,13 @@ pub(crate) fn compare(
     if last.hostname == last.host && issued.is_some_and(|it| it.grant.host == info.hostname) {
         last.hostname.clone_from(&info.hostname);
     }
-    match difference(&last, info, config.reconfiguration_policy) {
+    // The policy is about flags. Dropping a name from `--resources` changes one, too.
+    let may_change = |it: &Resource| {
+        hardware::is_detected(config, it) && !stored.explicit_names.contains(it.name.as_str())
+    };
+    let resources = hardware::with_last_amounts(&info.resources, &last, may_change);
+    let current = AgentInfo { resources: resources.iter().cloned().collect(), ..info.clone() };
+    match difference(&last, &current, config.reconfiguration_policy) {
         None => Ok(false),
         Some(difference) if last_boot_id == boot_id => {
             Err(RunError::IncompatibleInfo { path: path.display().to_string(), difference })
@@ -224,6 +232,7 @@ mod tests {
                 .iter()
                 .cloned()
                 .collect(),
+            shortfall: Vec::new(),
             domain: None,
         }
     }

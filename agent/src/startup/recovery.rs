@@ -32,7 +32,7 @@ use crate::exec::runner::gc::GcPolicy;
 use crate::exec::runner::{plan, survivors};
 use crate::names::{HostAddresses, Listeners};
 use crate::startup::progress::Progress;
-use crate::startup::{copies, detect, disks, duplicate, mesos, reconfiguration};
+use crate::startup::{copies, detect, disks, duplicate, hardware, mesos, reconfiguration};
 use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
 use crate::storage::volumes::{Volumes, enforcement, root_of};
@@ -80,19 +80,19 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     // 1. Read the checkpoint without changing it. Its id identifies the agent to the masters, so
     // only a work directory without one gets a new id.
     let work_dir = &prepare_work_dir(config)?;
-    let stored = Checkpoint::inspect(work_dir)?.unwrap_or_else(|| Stored::fresh(random_id()));
+    let mut stored = Checkpoint::inspect(work_dir)?.unwrap_or_else(|| Stored::fresh(random_id()));
     let config = &mesos::resume(config, work_dir, stored.origin.as_ref())?;
     progress.expect(stored.durable.volumes.len());
     progress.step();
-    // 2. Describe the machine. The last start is the reference, so that an upgrade, a slightly
-    // different capacity or a disk that is mounted late does not change the agent's identity.
+    // 2. Describe the machine. The last start is the reference, so that an upgrade, other
+    // hardware or a disk that is mounted late does not change the agent's identity.
     let last = stored.last_start.as_ref().map(|(_, info)| info);
     let config = &super::literal::choose(config, last)?;
     let known = last.map_or(&[][..], |info| &info.resources);
-    let declared = detect::resources(config, known)?;
+    let declared = detect::resources(config)?;
     let unmounted = disks::check(work_dir, &declared, known)?;
-    let info = describe_agent(config, declared);
     let boot_id = detect::boot_id(config);
+    let info = hardware::cover(config, &stored, &boot_id, describe_agent(config, declared));
     let path = checkpoint::path_of(work_dir);
     // 3. Check that the reservations and volumes still fit, and that the flags may change.
     // The fit comes first, because the other refusal promises a start after a reboot.
@@ -104,18 +104,21 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     // registration, so the masters can tell a restart from a reconnect.
     disks::make_roots(work_dir, &info.resources)?;
     let checkpoint = Checkpoint::open(work_dir, &stored.checkpoint_id)?;
+    hardware::expect_failures(last, &info, &mut stored.durable, &checkpoint)?;
     let boot_counter = stored.boot_counter + 1;
     let start = StartRecord {
         stored: &stored,
         boot_counter,
         boot_id: &boot_id,
         info: &info,
+        explicit_names: config.resource_names.iter().collect(),
         total: &total,
         forgets_agent_id,
     };
     checkpoint.start(&start).map_err(|failure| RunError::Storage(failure.to_string()))?;
     progress.step();
 
+    let last_declared = known.to_vec();
     let Stored { checkpoint_id, mut durable, origin, .. } = stored;
     if boot_counter == 1 && origin.is_none() {
         log_new_agent(work_dir);
@@ -131,6 +134,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root))
             .with_enforcement(config.volume_enforcement.clone());
+    volumes.load_disks(&last_declared, &total);
     let unavailable =
         check_volumes(work_dir, &volumes, &total, &mut durable, &checkpoint, progress)?;
     info!(
@@ -218,6 +222,7 @@ pub(super) fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentI
         version: MESOS_VERSION.to_owned(),
         attributes: config.attributes.clone(),
         resources: declared.into(),
+        shortfall: Vec::new(),
         domain: config.domain.clone().map(Box::new),
     }
 }

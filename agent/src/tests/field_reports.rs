@@ -217,6 +217,29 @@ fn a09_detected_disk_is_its_capacity_and_stays() {
         assert_eq!(total(&flags), first);
     }
     mounted.mount("remount,size=42m");
-    assert_eq!(total(&flags), first, "a small drift counts as none");
-    assert_eq!(total(&[&flags[..], &["--reconfiguration-policy", "additive"]].concat()), 21_000);
+    assert_eq!(total(&flags), 21_000);
+}
+
+#[test]
+#[ignore = "system: needs root"]
+fn a_disk_that_shrinks_below_its_reservations_is_a_shortfall() {
+    let (mounted, mut orders) = (Mounted::tmpfs("size=80m"), Fixture::new(DiskKind::Root));
+    let start = || Agent::try_start(&config(&mounted.path().join("w"), &[])).unwrap();
+    let amounts = |agent: &Agent| {
+        let shortfall = agent.registration().info.shortfall.iter();
+        let lacking: i64 = shortfall.map(|it| it.value.quantity().milli()).sum();
+        (agent.total().scalar("disk").unwrap().milli(), lacking)
+    };
+    start().serve(&[vec![orders.reserve(30)]]);
+    mounted.mount("remount,size=40m");
+    let mut agent = start();
+    assert_eq!(agent.recovered.core.agent_id().map(AgentId::as_str), Some("S0"));
+    // The masters issued this order while the agent still declared 40 MB.
+    agent.serve(&[vec![orders.reserve(5)]]);
+    assert_eq!((amounts(&agent), agent.applied()), ((30_000, 10_000), Seq(2)));
+    drop(agent);
+    mounted.mount("remount,size=100m");
+    let mut agent = start();
+    agent.register();
+    assert_eq!(amounts(&agent), (50_000, 0));
 }

@@ -9,6 +9,7 @@ use resources::types::id::Seq;
 use super::harness::{Agent, DiskKind, Fixture, STARTED, one_line, snapshot_tree, temp_dir};
 use super::live_agent::{Task, launch};
 use crate::startup::rebuild::Rebuild;
+use crate::startup::reinstall::Reinstall;
 use crate::storage::failpoint;
 
 /// Returns an agent with data in the volumes `a` and `b`, and the masters' record of it.
@@ -159,4 +160,50 @@ fn a_record_or_id_that_the_stamps_contradict_is_refused() {
 
     fs::write(fixture.work_dir().join("meta/checkpoint_id"), "0123abcd").unwrap();
     assert!(one_line(&Rebuild::begin(&config).unwrap_err()).contains("names 0123abcd, but"));
+}
+
+#[test]
+fn an_empty_work_directory_takes_over_only_the_volumes_of_its_own_host() {
+    let disk = temp_dir();
+    let (fixture, record) = with_volumes(DiskKind::Path(disk.path().to_owned()));
+    let (config, before) = (fixture.config(&[]), snapshot_tree(disk.path()));
+    assert!(Reinstall::detect(&config).is_none());
+    fs::remove_dir_all(fixture.work_dir()).unwrap();
+    let reinstall = Reinstall::detect(&config).unwrap();
+    let mut elsewhere = record.clone();
+    elsewhere.registration.info.hostname = "original".to_owned();
+    let unknown = Err("another cluster".to_owned());
+    for (answer, expected) in [(Ok(elsewhere), "may be a clone"), (unknown.clone(), "cluster")] {
+        let refusal = reinstall.finish(&config, &[answer]).unwrap_err().to_string();
+        assert!(refusal.contains(expected) && refusal.contains("release-disk"), "{refusal}");
+        assert_eq!(snapshot_tree(fixture.work_dir()), []);
+    }
+    reinstall.finish(&config, &[unknown, Ok(record)]).unwrap();
+    let agent = fixture.start();
+    assert_eq!((agent.total().volumes().count(), agent.unavailable()), (2, Vec::new()));
+    assert_eq!(snapshot_tree(disk.path()), before);
+}
+
+#[test]
+fn an_emptied_or_foreign_disk_gets_no_volume_until_it_is_released() {
+    for is_foreign in [false, true] {
+        let disk = temp_dir();
+        let (root, other) = (disk.path().join("root"), disk.path().join("other"));
+        let (mut fixture, _) = with_volumes(DiskKind::Path(root.clone()));
+        fs::rename(&root, disk.path().join("away")).unwrap();
+        if is_foreign {
+            drop(with_volumes(DiskKind::Path(other.clone())));
+            fs::rename(&other, &root).unwrap();
+        }
+        let mut agent = fixture.start();
+        let before = snapshot_tree(&root);
+        agent.serve(&[vec![fixture.create(&[("c", 8)])]]);
+        assert_eq!(snapshot_tree(&root), before);
+
+        crate::release_disk(&root).unwrap();
+        agent.recovered.volumes.check_disk(&root).unwrap();
+        drop(agent);
+        fixture.start().serve(&[vec![fixture.create(&[("d", 8)])]]);
+        assert!(fixture.directory("d").exists());
+    }
 }

@@ -254,6 +254,7 @@ fn killed_anywhere_while_leftovers_are_moved_aside() {
         // The earlier volume is another agent's, so no order number of this one can match it.
         let disk = temp_dir();
         with_secret(Fixture::new(DiskKind::Path(disk.path().to_owned())));
+        crate::release_disk(disk.path()).unwrap();
         let mut fixture = Fixture::new(DiskKind::Path(disk.path().to_owned()));
         let batches = [vec![fixture.reserve(64), fixture.create(V1)]];
         let result =

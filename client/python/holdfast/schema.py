@@ -10,6 +10,18 @@ from typing import Any, NotRequired, Required, TypedDict
 Resource = dict[str, Any]
 
 
+class Absence(TypedDict):
+    """The reason why an agent is not serving. `kind` is planned, brief or lost."""
+
+    agent_id: str
+    hostname: str
+    kind: str
+    cause: str
+    connected: bool
+    since: float
+    lost_in: NotRequired[float | None]
+
+
 class Agent(TypedDict):
     id: str
     checkpoint_id: str
@@ -32,6 +44,7 @@ class Agent(TypedDict):
     unavailable: list[Any]
     total: list[Resource]
     discrepancy: dict[str, Any] | None
+    absence: NotRequired[Absence]
 
 
 class _Placed(TypedDict):
@@ -78,6 +91,7 @@ class Volume(_Placed):
     incoming: NotRequired[bool]
     superseded: NotRequired[bool]
     move_id: NotRequired[int | None]
+    absence: NotRequired[Absence]
 
 
 class _Desired(TypedDict, total=False):

@@ -17,7 +17,8 @@ use client::tls::{ClientAuth, Files, Tls};
 use proto::mesos::v1::TaskState::{TaskRunning, TaskStaging, TaskStarting};
 use proto::mesos::v1::framework_info::{Capability, capability};
 use proto::mesos::v1::offer::Operation;
-use proto::mesos::v1::resource::{ReservationInfo, reservation_info};
+use proto::mesos::v1::resource::disk_info::{Source, source};
+use proto::mesos::v1::resource::{DiskInfo, ReservationInfo, reservation_info};
 use proto::mesos::v1::{self, FrameworkInfo, Offer, Resource};
 use scheduler::{Driver, Error, calls, operations};
 
@@ -48,6 +49,9 @@ struct Flags {
     /// The size of the volume in MB; a smaller volume grows
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
     size: u32,
+    /// The root of the PATH disk for the volume [default: the ROOT disk]
+    #[arg(long)]
+    disk: Option<String>,
     /// Ask for the outcome of each operation, and print it
     #[arg(long)]
     operation_ids: bool,
@@ -182,7 +186,7 @@ impl Keeper {
             return Ok(destroy.into_iter().chain(unreserve).collect());
         }
         let (size, is_new) = (f64::from(self.flags.size), !self.used_file.try_exists()?);
-        let reserved = |name: &str| amount(offer, name, Some(&self.reservation));
+        let reserved = |name: &str| self.amount(offer, name, Some(&self.reservation));
         let has_compute = COMPUTE.iter().all(|&(name, needed)| reserved(name) >= needed);
         if !is_new && has_compute != volume.is_some() {
             eprintln!("{} offers only a part of the reservation", offer.hostname);
@@ -190,7 +194,7 @@ impl Keeper {
         }
         if !has_compute {
             let needs = COMPUTE.into_iter().chain([("disk", size)]);
-            let fits = needs.clone().all(|(name, needed)| amount(offer, name, None) >= needed);
+            let fits = needs.clone().all(|(name, needed)| self.amount(offer, name, None) >= needed);
             let step = operations::reserve(needs.map(|(name, it)| self.own(name, it)).collect());
             let is_due = is_new && fits && self.holds_nothing().await;
             return Ok(Vec::from_iter(is_due.then_some(step)));
@@ -221,7 +225,8 @@ impl Keeper {
 
     /// Returns the MB that a volume lacks, if the offer has them.
     fn growth(&self, current: f64, offer: &Offer) -> Option<f64> {
-        let room = amount(offer, "disk", None) + amount(offer, "disk", Some(&self.reservation));
+        let room =
+            self.amount(offer, "disk", None) + self.amount(offer, "disk", Some(&self.reservation));
         Some(f64::from(self.flags.size) - current).filter(|&it| it > 0.0 && it <= room)
     }
 
@@ -270,15 +275,23 @@ impl Keeper {
 
     fn own(&self, name: &str, amount: f64) -> Resource {
         let reservations = vec![self.reservation.clone()];
-        Resource { reservations, ..operations::scalar(name, amount) }
+        Resource { reservations, disk: self.disk(name), ..operations::scalar(name, amount) }
     }
-}
 
-/// Adds up a resource under one reservation or none, apart from volumes and additional disks.
-fn amount(offer: &Offer, name: &str, reservation: Option<&ReservationInfo>) -> f64 {
-    let plain = offer.resources.iter().filter(|it| it.name == name && it.disk.is_none());
-    let matching = plain.filter(|it| it.reservations.last() == reservation);
-    matching.filter_map(|it| it.scalar).map(|it| it.value).sum()
+    fn disk(&self, name: &str) -> Option<Box<DiskInfo>> {
+        let root = self.flags.disk.clone().filter(|_| name == "disk")?;
+        let path = Some(source::Path { root: Some(root) });
+        let source = Source { r#type: source::Type::Path.into(), path, ..Source::default() };
+        Some(Box::new(DiskInfo { source: Some(source), ..DiskInfo::default() }))
+    }
+
+    /// Adds up a resource under one reservation or none, apart from volumes and other disks.
+    fn amount(&self, offer: &Offer, name: &str, reservation: Option<&ReservationInfo>) -> f64 {
+        let plain =
+            offer.resources.iter().filter(|it| it.name == name && it.disk == self.disk(name));
+        let matching = plain.filter(|it| it.reservations.last() == reservation);
+        matching.filter_map(|it| it.scalar).map(|it| it.value).sum()
+    }
 }
 
 fn unique() -> u128 {

@@ -20,11 +20,17 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Each task that it launches gets a status, and so does each operation with an id, even if the
 /// call is lost. A status may arrive more than once. SUBSCRIBED invalidates all earlier offers, and
 /// ends a SUPPRESS.
+///
+/// Set `failover_timeout` in the framework's info. With the default of 0, the masters kill all its
+/// tasks as soon as its stream breaks.
 #[derive(Debug)]
 pub struct Driver {
     client: Client,
     info: FrameworkInfo,
     session: Option<Session>,
+    /// A session whose call has failed. It stays open until the next one replaces it, because a
+    /// closed stream starts the failover timeout.
+    previous: Option<Session>,
     /// The calls that follow from the last event.
     due: VecDeque<Call>,
     /// The tasks and operations that are not known to have ended, by id.
@@ -40,7 +46,7 @@ impl Driver {
     #[must_use]
     pub fn new(client: Client, info: FrameworkInfo) -> Self {
         let (due, tasks, operations, unconfirmed) = Default::default();
-        Self { client, info, session: None, due, tasks, operations, unconfirmed }
+        Self { client, info, session: None, previous: None, due, tasks, operations, unconfirmed }
     }
 
     /// Returns the tasks that may be running. Unreachable and unknown ones stay until they get a
@@ -63,6 +69,7 @@ impl Driver {
             }
             let Some(session) = &mut self.session else {
                 self.session = Some(Session::open(&self.client, &self.info, PATIENCE).await?);
+                drop(self.previous.take());
                 continue;
             };
             if let Some(event) = session.next().await? {
@@ -73,19 +80,20 @@ impl Driver {
         }
     }
 
-    /// Sends a call once. Returns `false` if there is no subscription or the outcome is unknown.
-    /// The next event is then SUBSCRIBED.
+    /// Sends a call, and repeats it once after a timeout or a 5xx, unless it is a MESSAGE or a
+    /// TEARDOWN. Returns `false` if there is no subscription or the outcome is unknown. The next
+    /// event is then SUBSCRIBED.
     ///
     /// # Errors
     /// Fails if the leader refuses the call. The subscription stays open.
     pub async fn send(&mut self, call: Call) -> Result<bool, Error> {
         let accept = call.accept.clone();
         let is_delivered = match &self.session {
-            Some(session) => Box::pin(session.call(call)).await?,
+            Some(session) => Box::pin(session.call_or_repeat(call)).await?,
             None => false,
         };
-        if !is_delivered {
-            self.session = None;
+        if !is_delivered && self.session.is_some() {
+            self.previous = self.session.take();
         }
         for operation in accept.into_iter().flat_map(|it| it.operations) {
             let single = operation.launch.into_iter().flat_map(|it| it.task_infos);

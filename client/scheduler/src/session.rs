@@ -39,6 +39,15 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
+/// The outcome of one attempt at a call that is not refused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    Done,
+    /// A timeout, a broken connection or a 5xx, which says nothing about the stream.
+    Failed,
+    Unsubscribed,
+}
+
 /// A subscription that the leader has confirmed, and whose heartbeats are monitored.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -103,16 +112,38 @@ impl Session {
     /// # Errors
     /// Fails if the leader refuses the call.
     pub async fn call(&self, call: Call) -> Result<bool, Error> {
+        Ok(self.attempt(call).await? == Delivery::Done)
+    }
+
+    /// Like [`Self::call`], but sends a call again that has failed while the stream may be healthy.
+    pub(crate) async fn call_or_repeat(&self, call: Call) -> Result<bool, Error> {
+        // The masters recognize a repeat of any other call, even while the first is in progress.
+        let is_repeatable = !matches!(call.r#type(), calls::Type::Message | calls::Type::Teardown);
+        let delivery = Box::pin(self.attempt(call.clone())).await?;
+        if delivery != Delivery::Failed || !is_repeatable {
+            return Ok(delivery == Delivery::Done);
+        }
+        tokio::select! {
+            () = sleep(RETRY_DELAY) => Box::pin(self.call(call)).await,
+            () = self.stream.replaced() => Ok(false),
+        }
+    }
+
+    async fn attempt(&self, call: Call) -> Result<Delivery, Error> {
         let request = self.stream.request(Some(self.framework_id.clone()), call);
         let sent = tokio::select! {
             sent = self.transport.send(&self.stream.address, &request) => sent,
-            () = self.stream.replaced() => return Ok(false),
+            () = self.stream.replaced() => return Ok(Delivery::Unsubscribed),
         };
-        let Ok(response) = sent else { return Ok(false) };
+        let Ok(response) = sent else { return Ok(Delivery::Failed) };
         // 403 means that this subscription is not the current one, as after a leader change.
         if response.status.is_client_error() && response.status != StatusCode::FORBIDDEN {
             return Err(Error::Request(client::Error::Refused(Box::new(response))));
         }
-        Ok(response.status.is_success())
+        Ok(match response.status {
+            status if status.is_success() => Delivery::Done,
+            status if status.is_server_error() => Delivery::Failed,
+            _ => Delivery::Unsubscribed,
+        })
     }
 }

@@ -103,6 +103,10 @@ pub struct AgentInfo {
     pub attributes: Vec<Attribute>,
     /// The resources from the command line, without dynamic reservations or volumes.
     pub resources: Arc<[Resource]>,
+    /// The part of `resources` that the machine no longer has. It stays declared because it was
+    /// reserved or in use at the agent's start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shortfall: Vec<Resource>,
     /// The fault domain, if one is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<Box<Domain>>,

@@ -34,6 +34,8 @@ pub enum Kind {
     SecretsKey,
     /// An agent is not connected.
     AgentAbsent,
+    /// An agent is drained, in maintenance or shut down.
+    AgentOutOfService,
     /// An agent's disk differs from the masters' state, as after a restore.
     AgentInconsistent,
     /// Deletions and starts are held after a restore or recovery of the masters.
@@ -44,6 +46,8 @@ pub enum Kind {
     AgentDiskHung,
     /// A file system of an agent returns errors or is read-only.
     AgentDiskFailed,
+    /// An agent that was marked gone runs again, and had volumes.
+    AgentReturned,
     /// An agent's clock differs from the leader's.
     AgentClock,
     /// An agent cannot use a volume.
@@ -102,6 +106,8 @@ pub enum Kind {
     TeamUnconfined,
     /// A role consumes more than its quota limit.
     QuotaExceeded,
+    /// A framework with tasks or volumes is not subscribed.
+    FrameworkDown,
     /// A framework repeats an operation that is refused.
     OperationRefused,
     /// A framework has not answered an offer for long.
@@ -126,6 +132,10 @@ pub enum Kind {
     Alarm,
     /// The leader deletes nothing, because an agent was ahead of it during an unfinished upgrade.
     DeletionsPaused,
+    /// The trash keeps an old copy of a volume, because the current one cannot be used.
+    OldCopyKept,
+    /// A machine has less CPU, memory or disk than is reserved or in use.
+    AgentShortfall,
 }
 
 /// The part of the cluster that a finding is about.

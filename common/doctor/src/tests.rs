@@ -270,6 +270,25 @@ fn the_cause_decides_whether_a_service_is_down() {
 }
 
 #[test]
+fn an_absence_is_rated_by_its_cause_and_names_its_host_and_volumes() {
+    let step = Action::Wait.step("wait");
+    let remedy = Remedy::new(RemedyTopic::AbsentAgent, "c-S0", step).because("db/rows".to_owned());
+    for (kind, cause, severity, state) in [
+        ("planned", "maintenance", Severity::Note, "in maintenance"),
+        ("brief", "disconnected", Problem, "briefly away"),
+        ("lost", "disconnected", Problem, "lost"),
+        ("lost", "shutdown", Warning, "shut down"),
+    ] {
+        let absence = json!({"agent_id": "c-S0", "hostname": "web1", "kind": kind, "cause": cause,
+            "connected": false, "since": NOW - 300});
+        let found = findings(&[diagnostics(&json!({"absences": [absence], "remedies": [remedy]}))]);
+        let expected = format!("S0 (web1), {state} for 5 min, with the only copy of db/rows");
+        let own = found.iter().find(|it| it.message.ends_with(&expected));
+        assert_eq!(own.map(|it| it.severity), Some(severity), "{found:?}");
+    }
+}
+
+#[test]
 fn safe_steps_come_first_whatever_the_leader_sends() {
     let recover = Action::Recover { instance: "db-0".into() }.step("recover");
     let start = Action::StartAgent { agent: "c-S0".into() }.step("start");
@@ -279,11 +298,13 @@ fn safe_steps_come_first_whatever_the_leader_sends() {
     let down = service(&json!({"state": "degraded", "ready": 0}), &json!({"healthy": false}));
     let found = findings(&[down, diagnostics(&json!({"remedies": [remedy]}))])[0].json();
     let advice = "start; new; see each instance: holdfast service inspect db; \
-                  recover (gives up data): holdfast service recover db-0";
+                  recover; first switch the machine off (gives up data): \
+                  holdfast service recover db-0";
     assert_eq!(found["advice"], advice);
     let last = json!({"kind": "change", "action": {"type": "recover", "instance": "db-0"},
         "text": "recover", "command": "holdfast service recover db-0",
-        "argv": ["service", "recover", "db-0", "--yes"], "gives_up_data": true});
+        "argv": ["service", "recover", "db-0", "--yes"], "gives_up_data": true,
+        "loses": "writes", "needs_machine_off": true});
     assert_eq!(found["steps"][3], last);
 }
 
@@ -371,6 +392,10 @@ fn stuck_frameworks() {
             "steps": []});
         check(diagnostics(&json!({"frameworks": [fault]})), Warning, kind, "0001 'web': why");
     }
+    let down = json!({"frameworks": [{"framework_id": "c-0001", "name": "web", "kind": "other",
+        "detail": "why", "steps": [],
+        "outage": {"since": 1, "removed_in": 2, "tasks": 1, "volumes": 0}}]});
+    check(diagnostics(&down), Warning, Kind::FrameworkDown, "0001 'web': why");
 }
 
 #[test]

@@ -36,6 +36,10 @@ pub enum Action {
     ReactivateAgent {
         agent: String,
     },
+    /// The machine is a host name, an IP address, or `HOST@IP`.
+    StopMaintenance {
+        machine: String,
+    },
     CancelDrain {
         agent: String,
     },
@@ -147,6 +151,18 @@ string_enum! {
     } else Manual
 }
 
+string_enum! {
+    /// The data that a step may lose.
+    Loss {
+        /// Every write remains, at least on other members.
+        Nothing = "nothing",
+        /// The writes after some time, such as that of a backup.
+        Writes = "writes",
+        /// All data of its volumes.
+        Everything = "everything",
+    } else Everything
+}
+
 impl Action {
     /// Returns the kind, and the arguments of `holdfast` if there is a command.
     fn form(&self) -> (StepKind, Vec<String>) {
@@ -171,6 +187,7 @@ impl Action {
             Self::RestoreStatus => read("restore status", &[]),
             Self::PromoteMaster { id } => run("server promote _", &[&id.to_string()]),
             Self::ReactivateAgent { agent } => run("agent reactivate _", &[agent]),
+            Self::StopMaintenance { machine } => run("maintenance stop _", &[machine]),
             Self::CancelDrain { agent } => run("agent drain _ --cancel", &[agent]),
             Self::Reconcile { agent, accept } => run(
                 "agent reconcile _ _ --yes",
@@ -246,6 +263,7 @@ impl Action {
             | Self::RestoreStatus
             | Self::PromoteMaster { .. }
             | Self::ReactivateAgent { .. }
+            | Self::StopMaintenance { .. }
             | Self::CancelDrain { .. }
             | Self::Move { .. }
             | Self::CreateBackup { .. }
@@ -262,12 +280,45 @@ impl Action {
         }
     }
 
+    /// Returns the loss of the action, in the cases in which it gives up data.
+    const fn loss(&self) -> Loss {
+        let keeps_a_copy = matches!(
+            self,
+            Self::KeepCopy { .. }
+                | Self::FinishRestore { .. }
+                | Self::TrashVolume { .. }
+                | Self::RestoreVolume { .. }
+                | Self::Restore { .. }
+                | Self::Recover { .. }
+                | Self::KeepRecovered { .. }
+                | Self::KeepReturned { .. }
+        );
+        if keeps_a_copy { Loss::Writes } else { Loss::Everything }
+    }
+
     /// Makes a step of the action. `text` says what it achieves, without the command.
     #[must_use]
     pub fn step(self, text: impl Into<String>) -> Step {
         let ((kind, argv), gives_up_data) = (self.form(), self.gives_up_data());
         let (text, command) = (text.into(), command_line(&argv));
-        Step { kind, action: self, text, command, argv, gives_up_data, agent: None, backup: None }
+        let needs_machine_off = matches!(
+            self,
+            Self::MarkGone { .. } | Self::Recover { .. } | Self::Replace { force: true, .. }
+        );
+        let loses = if gives_up_data { self.loss() } else { Loss::Nothing };
+        Step {
+            kind,
+            action: self,
+            text,
+            command,
+            argv,
+            gives_up_data,
+            loses,
+            loses_since: None,
+            needs_machine_off,
+            agent: None,
+            backup: None,
+        }
     }
 }
 
@@ -300,6 +351,15 @@ pub struct Step {
     pub argv: Vec<String>,
     /// Whether it may give up writes that no other copy has.
     pub gives_up_data: bool,
+    /// The data that it may lose. Masters of earlier releases do not say, so the worst is assumed.
+    #[serde(default)]
+    pub loses: Loss,
+    /// The Unix time in seconds after which writes are lost, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loses_since: Option<u64>,
+    /// Whether tasks would run twice unless the lost machine is off.
+    #[serde(default)]
+    pub needs_machine_off: bool,
     /// The lost agent that the command names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
@@ -335,13 +395,29 @@ impl Step {
     /// Replaces the action's default with what is known, such as that a copy is outdated.
     #[must_use]
     pub fn giving_up_data(self, gives_up_data: bool) -> Self {
-        Self { gives_up_data, ..self }
+        let loses = if gives_up_data { self.action.loss() } else { Loss::Nothing };
+        Self { gives_up_data, loses, ..self }
     }
 
-    /// Returns the text, with a warning if the step gives up data.
+    /// Replaces the loss of a step that gives up data.
+    #[must_use]
+    pub fn losing(self, loses: Loss) -> Self {
+        Self { loses, ..self }
+    }
+
+    /// Returns the step without `--lost` and `--backup`.
+    #[must_use]
+    pub fn unguarded(&self) -> Self {
+        let (_, argv) = self.action.form();
+        Self { command: command_line(&argv), argv, agent: None, backup: None, ..self.clone() }
+    }
+
+    /// Returns the text, with its condition and a warning if the step loses data.
     #[must_use]
     pub fn label(&self) -> String {
-        format!("{}{}", self.text, if self.gives_up_data { " (gives up data)" } else { "" })
+        let condition = if self.needs_machine_off { "; first switch the machine off" } else { "" };
+        let warning = if self.loses == Loss::Nothing { "" } else { " (gives up data)" };
+        format!("{}{condition}{warning}", self.text)
     }
 }
 
@@ -360,6 +436,8 @@ pub struct Steps(Vec<Step>);
 
 impl From<Vec<Step>> for Steps {
     fn from(mut steps: Vec<Step>) -> Self {
+        // Masters of earlier releases send only `gives_up_data`.
+        steps.iter_mut().filter(|it| !it.gives_up_data).for_each(|it| it.loses = Loss::Nothing);
         steps.sort_by_key(|step| step.gives_up_data);
         Self(steps)
     }

@@ -92,6 +92,22 @@ versioned! {
         /// Whether an agent was ahead during an unfinished upgrade, so this leader deletes nothing.
         #[serde(default)]
         pub deletions_paused: bool,
+        /// The gone agents with volumes that have called this master in the last ten minutes.
+        #[serde(default)]
+        pub returned_agents: Vec<Remedy>,
+        /// The agents that do not serve, at most 100 of each kind. Absent in earlier releases.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub absences: Option<Vec<crate::Absence>>,
+        /// The host names of the agents in this report, by their ids.
+        #[serde(default)]
+        pub hostnames: BTreeMap<String, String>,
+        /// The old copies, as `AGENT/ROLE/ID`, that the trash keeps because the current copy cannot
+        /// be used. Those in `last_copies` are left out.
+        #[serde(default)]
+        pub kept_copies: Vec<Remedy>,
+        /// The agents whose machine has less CPU, memory or disk than is reserved or in use.
+        #[serde(default)]
+        pub shortfalls: Vec<Remedy>,
     }
 }
 
@@ -132,7 +148,7 @@ pub struct FailedResize {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct FrameworkFault {
-    /// The framework's id.
+    /// The framework's id, or empty for a refused scheduler that has none.
     pub framework_id: String,
     /// The framework's name.
     pub name: String,
@@ -142,20 +158,37 @@ pub struct FrameworkFault {
     pub detail: String,
     /// The ways to end it.
     pub steps: Vec<Step>,
+    /// Present if the fault is that the framework is not subscribed. The kind is then `other`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<FrameworkOutage>,
+}
+
+/// The stakes of a framework that is not subscribed.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct FrameworkOutage {
+    /// The Unix time of its disconnection.
+    pub since: f64,
+    /// The seconds until its failover timeout removes it and kills its tasks.
+    pub removed_in: f64,
+    /// Its tasks, including those that have ended without its knowledge.
+    pub tasks: usize,
+    /// Its volumes outside the trash.
+    pub volumes: usize,
 }
 
 impl FrameworkFault {
     /// Creates a fault that names no framework yet.
     #[must_use]
     pub const fn new(kind: FrameworkFaultKind, detail: String, steps: Vec<Step>) -> Self {
-        Self { framework_id: String::new(), name: String::new(), kind, detail, steps }
+        Self { framework_id: String::new(), name: String::new(), kind, detail, steps, outage: None }
     }
 }
 
 string_enum! {
     /// The way in which a framework is stuck.
     FrameworkFaultKind {
-        /// It repeats an operation that is refused.
+        /// It repeats an operation, a subscription or an update that is refused.
         Refused = "refused",
         /// It has not answered an offer for long.
         OffersHeld = "offers_held",

@@ -250,7 +250,7 @@ impl<'a> Context<'a> {
 
     fn phase(&self, it: &Facts<'_>, decision: &Decision) -> Phase {
         match (it.task, decision) {
-            (Some(task), _) if self.is_lost(&task.agent_id) => Phase::Waiting,
+            (Some(task), _) if self.is_absent(&task.agent_id) => Phase::Waiting,
             (Some(task), Decision::Wait(Reason::Member(..)))
                 if task.state == TaskState::Running =>
             {
@@ -281,7 +281,7 @@ impl<'a> Context<'a> {
             let lapse = (self.lapse)(task)
                 .filter(|it| *it != Lapse::Silent || task.state != TaskState::Staging);
             let agent_id = task.agent_id.clone();
-            if self.is_lost(&agent_id) {
+            if self.is_absent(&agent_id) {
                 Some(Reason::MayStillRun(agent_id))
             } else if self.is_reconnecting(&agent_id) || lapse == Some(Lapse::Awaited) {
                 Some(Reason::Agent(agent_id, AgentFault::Reconnecting))
@@ -327,7 +327,7 @@ impl<'a> Context<'a> {
         let Some(agent) = it.agent else { return Some(Reason::AgentGone(agent_id)) };
         // Reactivating a lost agent would not help.
         let ignores_activation =
-            self.is_lost(&agent_id) || it.is_complete() && self.restarts_in_place(it, agent);
+            self.is_absent(&agent_id) || it.is_complete() && self.restarts_in_place(it, agent);
         if let Some(fault) =
             if ignores_activation { self.fault(agent) } else { self.obstacle(agent) }
         {

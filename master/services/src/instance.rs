@@ -173,7 +173,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether an agent is neither connected nor expected to be in a moment.
-    pub(super) fn is_lost(&self, id: &AgentId) -> bool {
+    pub(super) fn is_absent(&self, id: &AgentId) -> bool {
         !(self.is_connected)(id) && !self.is_reconnecting(id)
     }
 

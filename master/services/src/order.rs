@@ -37,7 +37,7 @@ impl Turns {
     pub(super) fn new(context: &Context<'_>, instances: &[Facts<'_>], memory: &Memory) -> Self {
         let definition = &context.service.definition;
         let leaving = instances.iter().filter(|it| {
-            it.is_leaving() && it.task.is_some_and(|task| !context.is_lost(&task.agent_id))
+            it.is_leaving() && it.task.is_some_and(|task| !context.is_absent(&task.agent_id))
         });
         let unready =
             instances.iter().find(|it| !it.is_healthy && it.record.intent != Intent::Stop);

@@ -197,7 +197,13 @@ impl Reason {
         let peer = |index: &u32| InstanceId { index: *index, ..name };
         let detail =
             |it: &Option<String>| it.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+        let in_maintenance = |id: &AgentId| {
+            context.state.agent(id).is_some_and(|it| context.state.machine_down(&it.info).is_some())
+        };
         Some(match self {
+            Self::Agent(id, _) | Self::MayStillRun(id) | Self::InUse(id) if in_maintenance(id) => {
+                format!("its agent {id} is in maintenance")
+            }
             Self::Agent(id, fault) => format!("its agent {id} {fault}"),
             Self::MayStillRun(id) => {
                 format!("its agent {id} is disconnected, and it may still run there")

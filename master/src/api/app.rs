@@ -22,6 +22,7 @@ use super::request::elections::Elections;
 use super::request::error::ApiError;
 use super::request::forward::{self, Forwarder};
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
+use super::request::returns::Returns;
 use super::request::tickets::Tickets;
 use crate::auth::{Realm, Revocation, Viewer};
 use crate::authorities;
@@ -31,6 +32,7 @@ use crate::fitness::Monitor;
 use crate::keyring::Keyring;
 use crate::leader::{Consistency, Handle, ReadFailure, View};
 use crate::metrics::Counters;
+use crate::schedulers::Refusals;
 use crate::services::memory::Memory;
 use crate::services::status::ServiceCounts;
 use crate::state::desired::Catalog;
@@ -55,12 +57,16 @@ pub(crate) struct App {
     pub(super) counters: Counters,
     pub(super) feed: Feed,
     pub(super) services: ServiceReports,
+    pub(super) refused_subscriptions: Mutex<Refusals>,
     pub(super) audit_buffer: Arc<AuditBuffer>,
     pub(super) catalog: tokio::sync::Mutex<Catalog>,
     pub(super) tickets: Tickets,
+    pub(crate) returns: Arc<Returns>,
     pub(super) settings: SettingsState,
     pub(super) snapshots: Arc<Mutex<SnapshotReport>>,
     pub(super) started: Instant,
+    /// Read at the start, so that a scrape never waits for the disk.
+    pub(super) has_lost_members: bool,
 }
 
 /// This master's part in the shared settings.
@@ -102,6 +108,7 @@ impl App {
             authorities: config.certificate_manager(),
             fitness: Monitor::new(handle.clone()),
             feed: Feed::new(handle.clone(), config.subscribers_max),
+            has_lost_members: crate::restore_report::has_lost_members(&config.work_dir),
             handle,
             config,
             budget: Budget::new(BUDGET_BYTES),
@@ -110,9 +117,11 @@ impl App {
             settled_term: Mutex::default(),
             counters: Counters::default(),
             services: ServiceReports::default(),
+            refused_subscriptions: Mutex::default(),
             audit_buffer: Arc::default(),
             catalog: tokio::sync::Mutex::default(),
             tickets: Tickets::default(),
+            returns: Arc::default(),
             settings: SettingsState::default(),
             snapshots: Arc::default(),
             started: Instant::now(),
@@ -207,8 +216,8 @@ impl App {
         OwnedReadContext { view, offers, authorizer: self.config.authorizer.clone(), principal }
     }
 
-    /// Fails unless the feature level is active: with 503 if it rises by itself, and otherwise with
-    /// 409, which clients do not retry.
+    /// Fails unless the feature level is active: with 503 if it rises by itself or released masters
+    /// answered so, and otherwise with 409, which clients do not retry.
     pub(super) fn check_level(&self, level: u32) -> Result<(), ApiError> {
         let active = self.handle.level();
         if active >= level {
@@ -217,6 +226,12 @@ impl App {
         if active == crate::state::command::level::FIRST || self.config.finishes_upgrades {
             return Err(ApiError::Overloaded {
                 reason: "this feature is enabled once every master has answered and is upgraded",
+                retry_after: Duration::from_secs(1),
+            });
+        }
+        if level < crate::state::command::level::MANUAL_FINISH {
+            return Err(ApiError::Overloaded {
+                reason: "this feature is enabled by `holdfast upgrade finish`",
                 retry_after: Duration::from_secs(1),
             });
         }

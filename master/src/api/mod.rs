@@ -29,7 +29,7 @@
 //!
 //! Above them, `server/` has the listener, connections and the choice of runtime.
 
-mod advice;
+pub(crate) mod advice;
 mod app;
 mod diagnostics;
 pub(crate) mod dns;
@@ -233,7 +233,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::WatchEvents => operator::events::watch(app, request).await,
         Route::GetSnapshot => snapshot::save(app, request).await,
         Route::GetRestore => {
-            reader.state(&|it| snapshot::restore_status(app, &it.view.state, request)).await
+            reader.state(&|it| snapshot::restore_status(app, it.view, request)).await
         }
         Route::DecideRestore => snapshot::decide_restore(app, request).await,
         Route::GetServer => agents::server(app, request),
@@ -271,6 +271,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ListAgents => reader.state(&|it| agents::agents(app, it.view, request)).await,
         Route::GetAgent => agents::agent(app, request, request.consistency()?, id).await,
         Route::ReconcileAgent => reconcile::call(app, request, id).await,
+        Route::AdoptAgent => agent_commands::adopt(app, request, id).await,
         Route::SetAgentPrincipal => agent_commands::set_principal(app, request, id).await,
         Route::KillTask => extension::tasks::kill(app, request).await,
         Route::ListTokens => {

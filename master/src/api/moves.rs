@@ -394,6 +394,8 @@ pub(crate) enum WaitCause {
     Unhealthy {
         instance: String,
     },
+    /// A framework that is down has to acknowledge the end of its tasks.
+    FrameworkDown,
     NoTarget,
     ScanFailed,
 }

@@ -14,6 +14,11 @@ pub struct RemovalFlags {
     /// Maximum share of agents to mark unreachable at once; if more fail, none is marked
     #[arg(long, value_name = "N%", default_value = "100%", value_parser = share)]
     pub recovery_agent_removal_limit: Share,
+    /// Apply the agents' ping timeouts across a leader change, once half of the agents are back
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "false", default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set)]
+    pub agent_timeout_spans_elections: bool,
 }
 
 impl RemovalFlags {
@@ -21,6 +26,7 @@ impl RemovalFlags {
         RemovalPolicy {
             limit: self.recovery_agent_removal_limit,
             rate: self.agent_removal_rate_limit,
+            spans_elections: self.agent_timeout_spans_elections,
         }
     }
     /// Returns these flags under their Mesos names.
@@ -30,6 +36,9 @@ impl RemovalFlags {
         let rate = self.agent_removal_rate_limit;
         let rate = rate.map(|Rate { count, per }| format!("{count}/{}", duration_text(per)));
         values.extend(rate.map(|rate| ("agent_removal_rate_limit", rate)));
+        // Masters of earlier releases lack the flag, and must not seem to differ.
+        let spans = self.agent_timeout_spans_elections.then(|| "true".to_owned());
+        values.extend(spans.map(|it| ("agent_timeout_spans_elections", it)));
         values
     }
 }

@@ -36,7 +36,7 @@ const PLAIN: &str = "agent_ping_timeout agent_removal_rate_limit agent_reregiste
     filter_gpu_resources forward_to_leader heartbeat_interval max_agent_ping_timeouts \
     max_operator_event_stream_subscribers offer_timeout recovery_agent_removal_limit \
     registry_gc_interval registry_max_agent_age registry_max_agent_count require_agent_domain \
-    root_submissions web_ui zk_tls";
+    agent_timeout_spans_elections root_submissions web_ui zk_tls";
 /// The flags that turn a feature on with a path or an address, which may differ between hosts.
 const SWITCHES: &str = "peer_tls_cert snapshot_dir tls_ca tls_cert zk_listen";
 /// The flags that have an effect only with `--snapshot-dir`.

@@ -1,8 +1,33 @@
-//! Metrics of agent states, registrations and transitions.
+//! Metrics of agent states, absences, registrations and transitions.
+
+use schema::{Absence, AbsenceKind};
 
 use super::inputs::MetricInputs;
 use super::{Sample, count, number};
 use crate::leader::AgentCounts;
+
+/// Only this many absent agents are named, which bounds the size of a scrape.
+const ABSENCES_MAX: usize = 1_000;
+
+/// Counts the agents that are not serving, and names their hosts.
+pub(crate) fn absences(mut all: Vec<Absence>) -> Vec<Sample> {
+    let counts = ["planned", "brief", "lost"].map(|kind| {
+        let count = all.iter().filter(|it| it.kind.as_str() == kind).count();
+        Sample::gauge("master_agents_absent", "Agents that are not serving.", number(count))
+            .label("kind", kind)
+    });
+    // A large maintenance must not displace a lost machine.
+    all.sort_by_key(|it| it.kind == AbsenceKind::Planned);
+    let named = all.into_iter().take(ABSENCES_MAX).map(|it| {
+        let help = "When an agent stopped serving.";
+        Sample::gauge("master_agent_absent_timestamp_seconds", help, it.since)
+            .label("agent", it.agent_id)
+            .label("cause", it.cause.as_str())
+            .label("host", it.hostname)
+            .label("kind", it.kind.as_str())
+    });
+    counts.into_iter().chain(named).collect()
+}
 
 pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
     let (all, counts) = (inputs.state.agents, &inputs.counts);

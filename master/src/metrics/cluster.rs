@@ -6,15 +6,27 @@ use resources::types::time::Timestamp;
 use super::{Sample, flag};
 use crate::state::State;
 use crate::state::command::level;
+use crate::state::operations::OperationState;
 
-/// `members` has the id and public address of each master.
-pub(crate) fn samples(state: &State, members: Vec<(u64, String)>) -> Vec<Sample> {
+/// `members` has the id and public address of each master. `has_lost_members` says whether this
+/// master was recovered without the others.
+pub(crate) fn samples(
+    state: &State,
+    members: Vec<(u64, String)>,
+    has_lost_members: bool,
+) -> Vec<Sample> {
+    // A recovery clears these records, so a removal among them was an operator's later choice.
+    let mut changes = state.member_operations().filter(|it| it.state() == OperationState::Finished);
+    let was_shrunk = changes.any(|it| it.change.removed_member().is_some());
+    let help = "0 if the cluster has a single master by choice.";
+    let is_expected = members.len() > 1 || (has_lost_members && !was_shrunk);
+    let spare = Sample::gauge("master_spare_expected", help, flag(is_expected));
     let members = members.into_iter().map(|(id, address)| {
         Sample::gauge("master_member_info", "A member of the cluster.", 1.0)
             .label("address", address)
             .label("id", id.to_string())
     });
-    let mut samples: Vec<Sample> = members.collect();
+    let mut samples: Vec<Sample> = members.chain([spare]).collect();
     // Earlier levels record no causes. Without the counter, the alert on elections counts terms.
     if state.level() >= level::DRILL_RESULTS {
         let help = "Elections that no drill, command or orderly stop caused.";

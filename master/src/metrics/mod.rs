@@ -13,7 +13,7 @@
 //! - `cluster.rs`: members, elections and drills
 //! - `owners.rs`: the role and service of each fault and volume
 
-mod agents;
+pub(crate) mod agents;
 mod amounts;
 pub(crate) mod cluster;
 mod consensus;

@@ -1,23 +1,58 @@
-//! The series that give alerts their role and service. They name only what the caller may view.
+//! The series that give alerts their role, service or framework. They name only what the caller may
+//! view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use edge::address::Address;
 use resources::resource::Resource;
+use resources::types::truncate;
 
 use super::inputs::MetricInputs;
 use super::services::has_failed;
 use super::{Sample, VOLUMES_MAX, number};
 use crate::auth::Viewer;
 use crate::leader::View;
+use crate::schedulers::{self, Refusals};
 use crate::services::memory::Memory;
 use crate::services::status::Condition;
-use crate::state::Agent;
 use crate::state::services::holdings::service_label;
+use crate::state::{Agent, Framework};
 
 /// Only this many services are named for one fault, which bounds the size of a scrape.
 const SERVICES_MAX: usize = 1_000;
+const FRAMEWORKS_MAX: usize = 1_000;
+
+/// Describes the frameworks with tasks or volumes that are down or refused. No viewer is needed:
+/// the right to read this also covers `/metrics/snapshot`, which names every framework.
+pub(crate) fn framework_faults(view: &View, refusals: &Refusals) -> Vec<Sample> {
+    let gauge = |it: &Framework, family: &'static str, help: &'static str, value: f64| {
+        Sample::gauge(family, help, value)
+            .label("framework", it.id.to_string())
+            .label("name", truncate::text(&it.info.name).to_string())
+    };
+    let mut down = schedulers::outages(&view.state, view.now);
+    down.truncate(FRAMEWORKS_MAX);
+    let mut samples = Vec::new();
+    let mut add = |family, help, value: fn(&schema::FrameworkOutage) -> f64| {
+        samples.extend(down.iter().map(|(it, outage)| gauge(it, family, help, value(outage))));
+    };
+    let help = "The time until the failover timeout of a framework that is down.";
+    add("master_framework_down_remaining_seconds", help, |it| it.removed_in);
+    let help = "The tasks of a framework that is down.";
+    add("master_framework_down_tasks", help, |it| number(it.tasks));
+    let help = "The volumes of a framework that is down.";
+    add("master_framework_down_volumes", help, |it| number(it.volumes));
+
+    let current = refusals.current(&view.state, view.now).into_iter();
+    let mut refused: Vec<_> = current.filter_map(|(it, _)| it.framework(&view.state)).collect();
+    refused.dedup_by(|a, b| a.id == b.id);
+    let help = "A framework whose subscription or update is refused.";
+    for (it, _) in schedulers::with_stakes(&view.state, &refused) {
+        samples.push(gauge(it, "master_framework_refused", help, 1.0));
+    }
+    samples
+}
 
 /// Splits the totals of faults by service. `memories` is the scheduler's last pass.
 pub(crate) fn service_faults(

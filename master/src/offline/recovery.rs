@@ -17,11 +17,9 @@ use thiserror::Error;
 
 use crate::machine::Replica;
 use crate::offline::dump;
+use crate::restore_report::RECOVERY_REPORT;
 use crate::state::State;
 use crate::state::command::Command;
-
-/// Name of the report in the work directory.
-const REPORT: &str = "recovery.json";
 
 /// The reason why a recovery failed.
 #[derive(Debug, Error)]
@@ -175,7 +173,7 @@ impl Survivor {
     pub async fn recover(self, work_dir: &Path) -> Result<Report, RecoveryError> {
         let snapshot = self.offline.read(|_, replica| replica.restored().snapshot());
         self.offline.recover(&snapshot).await?;
-        let path = work_dir.join(REPORT);
+        let path = work_dir.join(RECOVERY_REPORT);
         let text = serde_json::to_vec_pretty(&self.report).map_err(io::Error::from);
         let written = text.and_then(|text| durable::write(&path, text, 0o600));
         written.map_err(|source| RecoveryError::Report { path, source })?;

@@ -112,7 +112,8 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
 /// Builds the service for the public port.
 pub(crate) fn service(handle: &Handle, config: &Arc<Config>) -> Service {
     let app = App::new(handle.clone(), Arc::clone(config));
-    let agents = agent::AgentGrpcService::new(handle.clone(), config, app.audit_buffer());
+    let returns = Arc::clone(&app.returns);
+    let agents = agent::AgentGrpcService::new(handle.clone(), config, app.audit_buffer(), returns);
     Service::new(Arc::new(app), agents)
 }
 

@@ -5,6 +5,7 @@
 //! changes anything. The others are queries. No type of an add-on appears in a signature. The order
 //! of calls within a hook shows in responses and snapshots, so changing it needs a feature level.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use agent_protocol::message::{Instruction, Registration};
@@ -15,6 +16,7 @@ use resources::types::id::{AgentId, FrameworkId, Principal};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
+use crate::agents::gone::GoneAgent;
 use crate::command::accept::{Accept, Step};
 use crate::reservations::safeguards::{SafeguardAction, VolumeName};
 use crate::values::{Choice, TeamUpdate};
@@ -44,6 +46,28 @@ impl State {
 
     pub(crate) fn on_agent_reconciled(&mut self, id: &AgentId, choices: &[Choice]) -> Vec<Effect> {
         self.note_choices(id, choices)
+    }
+
+    /// Restored masters may not know the successors of a gone agent's volumes. A move to it must
+    /// fail first, or it would continue with a discarded copy.
+    pub(crate) fn check_adoption_allowed(&self, gone: &GoneAgent) -> Result<(), Code> {
+        if self.is_restore_unfinished() {
+            return Err(Code::RestoreUnfinished);
+        }
+        let is_target = self.running_moves().any(|it| it.target == gone.checkpoint_id)
+            || self.running_jobs().any(|it| it.agent == gone.checkpoint_id);
+        if is_target { Err(Code::TargetGone) } else { Ok(()) }
+    }
+
+    /// `agent` is not stored yet. Other agents have since created the `outdated` volumes.
+    pub(crate) fn on_agent_adopted(
+        &mut self,
+        now: Moment,
+        gone: &GoneAgent,
+        agent: &mut Agent,
+        outdated: &BTreeSet<VolumeName>,
+    ) {
+        self.set_aside_returned(now, gone, agent, outdated);
     }
 
     /// The drains and jobs of a restored state may have gone on since the backup, so they fail.
@@ -179,6 +203,15 @@ impl State {
         self.check_safeguard_of_moved(agent_id, volumes, action)
     }
 
+    /// Returns the copies in the trash that these volumes of an agent have replaced.
+    pub(crate) fn copies_replaced_by(
+        &self,
+        agent_id: &AgentId,
+        volumes: &[&Resource],
+    ) -> Vec<(AgentId, VolumeName)> {
+        self.older_copies(agent_id, volumes)
+    }
+
     pub(crate) fn on_volumes_untrashed(&mut self, agent_id: &AgentId, volumes: &[Resource]) {
         self.unlock_restored(agent_id, volumes);
     }
@@ -202,6 +235,11 @@ impl Agent {
     pub(crate) fn on_order_issued(&mut self, order: &Operation) {
         self.update_locks(order);
         self.drop_reports(order);
+    }
+
+    /// Returns whether a copy is in the trash, is being filled, or was left by a job.
+    pub(crate) fn is_copy_out_of_use(&self, volume: &Resource) -> bool {
+        self.is_trashed(volume) || self.is_inactive_copy(volume)
     }
 
     /// Returns whether the job that was filling this copy has ended without completing it.

@@ -63,7 +63,7 @@ use self::agents::Agents;
 pub use self::agents::activation::{Activation, Drain};
 pub use self::agents::gc::ForgottenAgent;
 pub use self::agents::gone::GoneAgent;
-pub use self::agents::presence::{Away, Presence};
+pub use self::agents::presence::{Away, Presence, Silence};
 pub use self::agents::{Agent, AgentStatus};
 use self::cluster::Cluster;
 pub use self::cluster::maintenance::Maintenance;
@@ -352,12 +352,13 @@ impl State {
                 Ok(outcome)
             }
             CommandKind::Secret(change) => Ok((self.change_secret(now, change)?, Vec::new())),
-            CommandKind::MarkAway { agents } => Ok(self.mark_away(now, agents)),
+            CommandKind::MarkAway { agents, since } => Ok(self.mark_away(now, agents, since)),
             CommandKind::MarkPresent { agent_id, epoch } => Ok(self.mark_present(agent_id, *epoch)),
             CommandKind::MarkUnreachable { agent_id, expected } => {
                 Ok(self.mark_unreachable(now, agent_id, *expected))
             }
             CommandKind::Unregister { agent_id } => self.unregister(now, agent_id),
+            CommandKind::AdoptGone { agent_id } => self.adopt_gone(now, agent_id),
             CommandKind::MarkGone { agent_id } => self.mark_gone(now, agent_id),
             CommandKind::Forget { agents } => Ok(self.forget(agents)),
             CommandKind::Deactivate { agent_id } => self.deactivate(agent_id),

@@ -178,6 +178,7 @@ mod tests {
             version: String::new(),
             attributes: parse::attributes("rack:r1").unwrap(),
             resources: [].into(),
+            shortfall: Vec::new(),
             domain: None,
         }
     }

@@ -147,6 +147,7 @@ pub(super) fn registration() -> Registration {
                 .map(|value| Attribute { name: "a".into(), value })
                 .collect(),
             resources: samples().into(),
+            shortfall: Vec::new(),
             domain: None,
         },
         applied_seq: Seq(2),

@@ -69,10 +69,11 @@ async fn lagging_follower_gets_the_snapshot() {
     cluster.converge().await;
     let last_log = cluster.nodes[&follower].status().last_log;
     cluster.stop_node(follower).await;
-    let (leader, _) = cluster.leader().await;
+    // A slow disk may change the leader meanwhile.
     for key in 0..100 {
-        leader.propose(put(key, key)).await.unwrap();
+        cluster.write(key).await;
     }
+    let (leader, _) = cluster.leader().await;
     let covered = leader.build_snapshot().await.unwrap();
     assert!(covered >= LogIndex(100));
     eventually("a purge past the follower's log", || {

@@ -194,6 +194,9 @@ fn text(finding: &Finding) -> String {
     let mut text = wrapped(begin, &escape::line(human::translate(&finding.message)));
     for step in finding.steps.iter() {
         text += &wrapped("       - ", &escape::line(step.label()));
+        let since =
+            step.loses_since.and_then(|it| jiff::Timestamp::from_second(it.cast_signed()).ok());
+        text.extend(since.map(|it| format!("         loses the writes after {it}\n")));
         // A command stays on one line, so that it can be pasted.
         text.extend(step.command.iter().map(|it| format!("           {}\n", escape::line(it))));
     }

@@ -112,6 +112,16 @@ pub(super) async fn ask(
     client.get(routes::operator_call(&OperatorCall::Explain { explain }).returning()).await
 }
 
+/// Joins a list, and cuts it to the width of a cell. `-o json` has all of it.
+fn abridged(texts: &[String]) -> String {
+    const CHARS_MAX: usize = 100;
+    let text = human::list(texts);
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}… (see -o json)", &text[..end]),
+        None => text,
+    }
+}
+
 /// Lists findings. Only those about offers have a role.
 fn list(findings: &[Finding], json: Value, has_roles: bool) -> Listing {
     let rows = findings.iter().map(|it| {
@@ -119,7 +129,7 @@ fn list(findings: &[Finding], json: Value, has_roles: bool) -> Listing {
         let mut row = row![agent, it.check.as_deref().unwrap_or("none")];
         row.extend(has_roles.then(|| cell(&it.role)));
         let lists = [&it.agent_state, &it.wanted, &it.available, &it.blocked_by, &it.reserved];
-        row.extend(lists.map(human::list));
+        row.extend(lists.map(|it| abridged(it)));
         row.extend([&it.hostname, &it.message, &it.hint].map(human::list));
         row
     });
@@ -151,5 +161,6 @@ mod tests {
         assert_eq!(listing.headers.len(), listing.rows[0].len());
         assert_eq!(listing.rows[1][4], "cpus 1, mem 2 MiB");
         assert_eq!(list(&[], Value::Null, true).json, json!([]));
+        assert_eq!(abridged(&["é".repeat(101)]), "é".repeat(100) + "… (see -o json)");
     }
 }

@@ -281,13 +281,20 @@ fn to_unreserve(
 
 fn cells(it: &schema::Reservation) -> Vec<String> {
     let stack = it.resources.first().into_iter().flat_map(|first| &first.reservations);
+    // The quantities only count ports and the items of sets.
+    let mut amounts: serde_json::Map<_, _> =
+        it.quantities.iter().map(|(name, amount)| (name.clone(), (*amount).into())).collect();
+    let listed = it.resources.iter().filter(|part| part.scalar.is_none());
+    for part in listed.filter_map(|part| resource::read(part).ok()) {
+        amounts.insert(part.name.to_string(), part.value.to_string().into());
+    }
     row![
         it.reservation_id,
         it.agent_id,
         it.role,
         it.kind,
         cell(&it.principal),
-        resource::summary(&it.quantities),
+        resource::summary(&amounts),
         resource::listed_labels(&it.labels),
         it.volumes.join(" "),
         join(stack.rev().skip(1).map(|refined| cell(&refined.role)), " < "),

@@ -3,8 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use schema::mesos::{Raw, Slave};
-use schema::{DrillResults, Fitness, FitnessState, Server, routes};
+use schema::mesos::Raw;
+use schema::{
+    Absence, AbsenceKind, Agent, AgentActivation, DrillResults, Fitness, FitnessState, Server,
+    WithAbsence, routes,
+};
 use serde_json::json;
 
 use super::drill::results;
@@ -12,11 +15,14 @@ use super::upgrade::Upgrade;
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
 use crate::cli::output::human::count;
-use crate::cli::output::{Output, Screen, print, row};
-use crate::cli::resolve::agent;
+use crate::cli::output::{Output, Screen, escape, print, row};
+use crate::cli::resolve::agent::describe_absence;
 use crate::cli::resource;
 use crate::cli::watch::Watch;
 use crate::exit::Failure;
+
+/// Maximum number of absent agents that the text names.
+const ABSENCES_MAX: usize = 10;
 
 /// A master's address, and its status or the error of the query.
 pub(super) type ServerStatus = (String, Result<Raw<Server>, String>);
@@ -28,12 +34,12 @@ pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> R
         let agents = if is_leaderless(&servers) {
             Err(Failure::NoLeader("no master knows a leader".to_owned()))
         } else {
-            agent::all(client).await
+            client.list(routes::list_agents().returning::<Vec<WithAbsence<Agent>>>()).await
         };
         match agents {
             Ok(agents) => {
                 let drills = results::read(client).await.ok().map(|it| it.value);
-                text(output, &servers, Some(&agents), &fitness(client).await, drills.as_ref())
+                text(output, &servers, Some(&agents.value), &fitness(client).await, drills.as_ref())
             }
             // Print the masters before the error, since their state explains it.
             Err(failure) => {
@@ -71,15 +77,19 @@ pub(super) fn responses(servers: &[ServerStatus]) -> impl Iterator<Item = &Raw<S
 fn text(
     output: Output,
     servers: &[ServerStatus],
-    agents: Option<&[Raw<Slave>]>,
+    agents: Option<&[WithAbsence<Agent>]>,
     fitness: &Fitness,
     drills: Option<&DrillResults>,
 ) -> Result<String, Failure> {
     let all = agents.unwrap_or_default();
-    let (total, active) = (all.len(), all.iter().filter(|it| it.active).count());
-    let reserved = all.iter().flat_map(|it| &it.reserved_resources_full);
-    let roles = reserved.clone().map(|(role, _)| role).collect::<BTreeSet<_>>().len();
-    let volumes = resource::count_volumes(reserved.flat_map(|(_, resources)| resources));
+    let active = all.iter().filter(|it| it.connected && it.activation == AgentActivation::Active);
+    let (total, active) = (all.len(), active.count());
+    let resources = all.iter().flat_map(|it| &it.total);
+    let roles = resources.clone().filter_map(|it| it.reservations.last()?.role.as_ref());
+    let roles = roles.collect::<BTreeSet<_>>().len();
+    let volumes = resource::count_volumes(resources);
+    let mut absences: Vec<_> = all.iter().filter_map(|it| it.absence.as_ref()).collect();
+    absences.sort_by_key(|it| it.kind == AbsenceKind::Planned);
     let upgrade = Upgrade::of(servers);
     if output.is_data() {
         let counts = json!({"total": total, "active": active, "roles": roles, "volumes": volumes});
@@ -89,19 +99,27 @@ fn text(
         return output.data(
             &json!({"servers": list(servers).json, "agents": agents.map(|_| counts),
             "failures_tolerated": fitness.failures_tolerated, "drills": drills,
-            "upgrade": upgrade.map(Upgrade::json)}),
+            "upgrade": upgrade.map(Upgrade::json), "absences": agents.map(|_| absences)}),
         );
     }
     let masters = list(servers).text(output, Screen::of_output())?;
     let counts = format!(
-        "\n{} ({active} active), {} with reservations, {}\n",
+        "\n{} ({active} active), {} with reservations, {}\n{}",
         count(total, "agent"),
         count(roles, "role"),
-        count(volumes, "volume")
+        count(volumes, "volume"),
+        absence_lines(&absences)
     );
     let mut notes = drills.map(results::summary).unwrap_or_default();
     notes.extend(upgrade.filter(|it| !it.is_finished()).map(Upgrade::summary));
     Ok(if agents.is_some() { masters + &counts + &tolerance(fitness) + &notes } else { masters })
+}
+
+fn absence_lines(all: &[&Absence]) -> String {
+    let named = all.iter().take(ABSENCES_MAX).map(|it| escape::line(describe_absence(it)));
+    let more = all.len().saturating_sub(ABSENCES_MAX);
+    let more = (more > 0).then(|| format!("and {more} more; see: holdfast agent list"));
+    named.chain(more).map(|line| ["  ", line.as_str(), "\n"].concat()).collect()
 }
 
 /// The masters alone: `holdfast server status`.

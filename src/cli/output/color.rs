@@ -20,6 +20,7 @@ const WORDS: [(Health, &[&str]); 3] = [
     (
         Health::Waiting,
         &[
+            "absent",
             "away",
             "committed",
             "deactivated",

@@ -1,11 +1,11 @@
 //! Fetches the agents and finds one by id, id suffix or hostname.
 
 use schema::mesos::{Raw, Slave, Slaves};
-use schema::{Agent, routes};
+use schema::{Absence, Agent, AgentPresence, routes};
 
 use super::{is_suffix, unique};
 use crate::cli::client::Client;
-use crate::cli::output::abbreviate;
+use crate::cli::output::{abbreviate, time};
 use crate::exit::Failure;
 
 /// Returns the registered and the unreachable agents, with their resources.
@@ -39,12 +39,40 @@ pub(crate) async fn entry(client: &mut Client, name: &str) -> Result<Agent, Fail
 
 /// Resolves `name` to an agent id. An unknown full id passes, since the agent may be gone.
 pub(crate) async fn resolve(client: &mut Client, name: &str) -> Result<String, Failure> {
-    let found = match find(&all(client).await?, name) {
+    let agents = client.list(routes::list_agents()).await?.value.into_iter();
+    // An agent that has unregistered must not make its successor's host name ambiguous.
+    let (unregistered, others): (Vec<_>, Vec<_>) =
+        agents.partition(|it| it.presence == AgentPresence::Unregistered);
+    let found = match find_entry(&others, name) {
+        Err(Failure::Refused(_)) => find_entry(&unregistered, name),
+        found => found,
+    };
+    let found = match found {
         Ok(agent) => Ok(agent.id.clone()),
         Err(Failure::Refused(_)) if abbreviate::short(name).is_some() => Ok(name.to_owned()),
         Err(failure) => Err(failure),
     };
     client.recall(&format!("agent {name}"), found).await
+}
+
+/// Names an absent agent's host, and says why it is not serving.
+pub(crate) fn describe_absence(absence: &Absence) -> String {
+    let (host, id) = (&absence.hostname, abbreviate::shorten(&absence.agent_id));
+    format!("{host} ({id}): {}", absence.describe(time::now()))
+}
+
+/// Resolves `name` to the id of a gone agent, or else to that of a current one.
+pub(crate) async fn resolve_gone(client: &mut Client, name: &str) -> Result<String, Failure> {
+    let list = routes::list_agents().flag(schema::filters::GONE, true);
+    let gone = client.list(list.returning::<Vec<schema::GoneAgent>>()).await?;
+    let matches = |it: &schema::GoneAgent| is_suffix(&it.id, name) || it.hostname == name;
+    let found = match unique("agent", &gone[..], name, |it| &it.id, matches) {
+        Err(Failure::Refused(_)) => {
+            find_entry(&client.list(routes::list_agents()).await?, name).map(|it| it.id.clone())
+        }
+        found => found.map(|it| it.id.clone()),
+    };
+    client.recall("agent", found).await
 }
 
 pub(crate) fn address(agent: &Slave) -> &str {

@@ -104,5 +104,13 @@ async fn a_rebuild_is_refused_by_name() {
     }
     assert_success(&cli(&dev, &["agent", "gone", "S0", "--yes"]));
     expect_refusal(&dev, dev.work_dir(0), &[], "-S0 was marked gone").await;
+    let findings = String::from_utf8(cli(&dev, &["doctor"]).stdout).unwrap();
+    assert!(findings.contains("/v1") && findings.contains("gone agent S0"), "{findings}");
+    assert_success(&cli(&dev, &["agent", "adopt", "S0", "--yes"]));
+    let _adopted = Process::agent_on(&dev, dev.work_dir(0), &[FLAG]);
+    agent_entry(&dev, "the return with its volume", |it| {
+        it["connected"] == true && it["total"].to_string().contains("v1")
+    })
+    .await;
     assert_eq!(fs::read_to_string(rows).unwrap(), "committed");
 }

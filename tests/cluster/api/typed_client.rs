@@ -226,6 +226,7 @@ async fn administration(api: &Client, agent: &str) {
     assert_eq!(api.stale().agents(&[]).await.unwrap().len(), 2);
     assert!(api.gone_agents(&[]).await.unwrap().is_empty());
     assert_eq!(api.agent(agent).await.unwrap().unwrap().activation, AgentActivation::Active);
+    assert!(api.adopt_agent(agent).dry_run().await.unwrap().would_be_accepted);
     assert!(api.set_agent_principal(agent, None).dry_run().await.unwrap().would_be_accepted);
     assert_eq!(refusal(api.reconcile_agent(agent, &ReconcileRequest::default()).send().await), 409);
 

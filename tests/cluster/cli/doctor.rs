@@ -96,7 +96,7 @@ async fn follow(dev: &DevCluster, expected: &[&str]) -> Option<String> {
 
 #[tokio::test]
 async fn the_advised_commands_end_the_findings() {
-    let dev = DevCluster::start(1, 2);
+    let dev = DevCluster::start_with(1, 2, &["--master-flag=agent-ping-timeout=1s"]);
     let service = json!({"name": "db", "role": "ads", "command": "exec sleep 600",
         "resources": {"cpus": 0.1}, "volumes": [{"name": "data", "size": "16MiB"}]});
     dev.post("/api/v1/services", &[], &service).await.expect("apply", 200, "created");
@@ -136,6 +136,7 @@ async fn the_advised_commands_end_the_findings() {
     expect_finding(&dev, "", "service_down", "is disconnected").await;
     is_refused("service replace db-0 --lost S9");
     let leader = dev.leader_address().await;
+    expect_finding(&dev, "", "agent_absent", "lost for").await;
     let released = dev.client.text(&leader, "/api/v1/diagnostics").await.unwrap();
     assert!(released.contains("holdfast service replace db-0 --force"), "{released}");
     assert_eq!(follow(&dev, &["replace"]).await.unwrap(), replace);

@@ -134,6 +134,15 @@ async fn v06_volumes_of_an_unreachable_agent_come_back_with_it() {
     let list = holdfast(&["--master", &address, "agent", "list"]);
     assert_success(&list);
     assert!(String::from_utf8_lossy(&list.stdout).contains("unreachable"), "{list:?}");
+    for (line, expected) in [
+        ("agent inspect S0", "lost for "),
+        ("status", "(S0): lost for "),
+        ("volume list --field agent=S0", " absent "),
+        ("agent gone S0 --dry-run", "has the only copy of volume v1 (role ads)"),
+    ] {
+        let output = holdfast(&Vec::from_iter(line.split(' ').chain(["--master", &address])));
+        assert!(format!("{output:?}").contains(expected), "{line}: {output:?}");
+    }
     let destroy =
         chaos::drills::workload::operator_call(&id, "DESTROY_VOLUMES", &[volume("v1", 64.0)]);
     dev.post("/api/v1", &[], &destroy).await.expect("DESTROY", 400, UNKNOWN_AGENT);

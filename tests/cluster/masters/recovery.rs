@@ -153,6 +153,8 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     for key in ["id", "reserved_resources_full"] {
         assert_eq!(after[key], before[key], "{key}");
     }
+    let metrics = dev.client.text(&master, "/metrics").await.unwrap();
+    assert!(metrics.contains("\nmaster_spare_expected 1"), "{metrics}");
     let _newcomers = [4, 5].map(|id| join(&dev, id, &master));
     for id in ["4", "5"] {
         retry_until_success(&dev, &master, &["promote", id]).await;

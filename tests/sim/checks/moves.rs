@@ -207,7 +207,9 @@ pub(crate) fn are_settled(state: &State) -> bool {
     let all = state.agents().flat_map(|agent| agent.total.iter().map(move |it| (agent, it)));
     let (mut is_locked, mut reserved) = (false, 0);
     for (agent, resource) in all {
-        is_locked |= agent.move_of(resource).is_some();
+        // The trash keeps the last copy of a volume until an operator decides.
+        let is_last = || state.successor_fault(agent, resource, |_| true).is_some();
+        is_locked |= agent.move_of(resource).is_some() && !is_last();
         reserved += usize::from(resource.reservation_role().is_some_and(|it| it.as_str() == ROLE));
     }
     state.running_moves().next().is_none() && !is_locked && reserved <= 1

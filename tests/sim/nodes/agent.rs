@@ -28,7 +28,7 @@ use crate::nodes::master::public_address;
 use crate::nodes::processes::ProcessTable;
 use crate::observations::{Observations, Removal};
 
-/// The resources of every agent.
+/// The resources of every agent, until its hardware changes.
 const RESOURCES: &str = "cpus:16;mem:4096;disk:8192;ports:[31000-31099]";
 const CHECKPOINT: &str = "checkpoint";
 
@@ -53,22 +53,28 @@ struct CommandLine {
     flags: agent::Flags,
 }
 
-fn config(id: u64, masters: u64) -> agent::Config {
+fn config(id: u64, masters: u64, resources: &str) -> agent::Config {
     let masters: Vec<String> = (1..=masters).map(public_address).collect();
     let command_line = CommandLine::parse_from([
         "agent",
         &format!("--master={}", masters.join(",")),
         &format!("--listen={}:5051", name(id)),
         "--work-dir=agent",
-        &format!("--resources={RESOURCES}"),
+        &format!("--resources={resources}"),
     ]);
-    command_line.flags.into_config().unwrap()
+    let mut config = command_line.flags.into_config().unwrap();
+    // The amounts count as detected, so they may change.
+    config.resource_names.clear();
+    config
 }
 
 impl Machine {
     /// Runs the agent process. After a power cut it hangs until the simulation crashes the host.
     pub(crate) async fn run(self, masters: u64) -> turmoil::Result {
+        self.rebuild_checkpoint()?;
         self.record_recovered_commits();
+        let resources = self.observations.lock().host(self.id).and_then(|it| it.resources.clone());
+        let config = config(self.id, masters, resources.as_deref().unwrap_or(RESOURCES));
         let (volume_dirs, processes) = (self.volume_dirs.clone(), self.processes.clone());
         let opened =
             SimulatedMachine::open(self.volume_dirs.seed(), self.file(), volume_dirs, processes);
@@ -93,11 +99,33 @@ impl Machine {
         let on_event =
             move |event: EmulatedEvent| observations.lock().record_agent_event(id, event);
         let (_stop, stopped) = watch::channel(false);
-        let exit = agent::emulate(Arc::new(config(id, masters)), setup, on_event, stopped).await;
-        if self.disk.is_off() {
+        let exit = agent::emulate(Arc::new(config), setup, on_event, stopped).await;
+        if self.disk.is_off() || exit.as_ref().is_err_and(|it| self.take_refusal(it)) {
             return std::future::pending().await;
         }
         Err(format!("agent {id} ended: {exit:?}").into())
+    }
+
+    /// Replaces the work directory if the host was reinstalled. The volumes are on another disk.
+    fn rebuild_checkpoint(&self) -> Result<(), String> {
+        let mut observations = self.observations.lock();
+        let record = observations.host(self.id).and_then(|it| it.record.take());
+        let Some(record) = record else { return Ok(()) };
+        let file = SimulatedMachine::rebuilt_file(&record, tempfile::tempdir().unwrap().path())?;
+        self.disk.restore_image(BTreeMap::from([(CHECKPOINT.into(), file)]));
+        observations.record_reinstall(self.id, record.registration.applied_seq);
+        Ok(())
+    }
+
+    /// Returns whether the agent had to exit, because it was marked gone.
+    fn take_refusal(&self, reason: &str) -> bool {
+        let mut observations = self.observations.lock();
+        let host = observations.host(self.id).filter(|_| reason.contains("gone"));
+        let is_expected = host.is_some_and(|it| std::mem::take(&mut it.expects_refusal));
+        if is_expected {
+            observations.count(format!("a{} exits: {reason}", self.id), "refusals of gone agents");
+        }
+        is_expected
     }
 
     /// Records commits that survived a power cut by chance, although they were never reported.
@@ -229,6 +257,13 @@ impl Directories for VolumeDirs {
     }
 
     fn failure_time(&self) -> Option<Duration> {
+        let delay = self.observations.lock().host(self.id).and_then(|it| it.mount_delay.take());
+        if let Some(delay) = delay {
+            let mut observations = self.observations.lock();
+            observations.routine.as_mut().unwrap().late_mounts.insert(self.id);
+            observations.count(format!("a{} mounts its disk in {delay:?}", self.id), "late mounts");
+            return Some(delay);
+        }
         let mut state = self.state.lock();
         let is_failing = std::mem::take(&mut state.is_failing);
         is_failing.then(|| Duration::from_millis(state.random.random_range(0..1_500)))

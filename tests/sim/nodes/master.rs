@@ -25,6 +25,9 @@ use crate::world::delayed_acks::{Gate, GatedNetwork};
 /// Public port of masters.
 pub(crate) const PORT: u16 = 5050;
 const PEER_PORT: u16 = 6050;
+/// An agent's timeout is the product of these two.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const PINGS_MISSED_MAX: u32 = 3;
 /// Wall time at the start of every simulation. Diagnostics measure ages by the real clock, so this
 /// lies far ahead: they are then zero on whatever day a seed runs.
 const EPOCH: Duration = Duration::from_secs(4_000_000_000);
@@ -56,6 +59,8 @@ pub(crate) struct Machine {
     pub(crate) is_enabled: Arc<AtomicBool>,
     /// Whether agents may stay away. A new leader's default wait for them would outlast the run.
     pub(crate) has_losses: bool,
+    /// Whether an agent's timeout spans elections, as in new clusters.
+    pub(crate) spans_elections: bool,
 }
 
 pub(crate) fn name(id: u64) -> String {
@@ -98,8 +103,8 @@ fn config(id: u64, size: u64) -> master::Config {
         &format!("--peer-listen=0.0.0.0:{PEER_PORT}"),
         &members,
         "--work-dir=master",
-        "--agent-ping-timeout=1secs",
-        "--max-agent-ping-timeouts=3",
+        &format!("--agent-ping-timeout={}secs", PING_INTERVAL.as_secs()),
+        &format!("--max-agent-ping-timeouts={PINGS_MISSED_MAX}"),
         "--allocation-interval=200ms",
     ]);
     command_line.flags.into_config().unwrap()
@@ -145,6 +150,7 @@ impl Machine {
         if self.has_losses {
             config.agent_reregister_timeout = Duration::from_secs(4);
         }
+        config.removal.spans_elections = self.spans_elections;
         let threads = self.threads.clone();
         let wrap_loop = move |task| threads.schedule("leader", task);
         match Box::pin(Master::start_in(config, world, wrap_loop)).await {

@@ -169,6 +169,12 @@ impl RoutineOperator {
         self.post(&path, body).await
     }
 
+    /// Returns whether advice is withheld until the timeout of an agent or a disk has passed.
+    pub(super) async fn is_timeout_running(&mut self) -> bool {
+        let view = self.leader_view().await.1;
+        view.state.agents().any(|it| view.awaits(it) && it.activation.drain().is_none())
+    }
+
     /// The route for jobs waits for agents that a new leader has not seen, by the real clock.
     pub(super) async fn have_all_registered(&mut self) -> bool {
         let view = self.leader_view().await.1;

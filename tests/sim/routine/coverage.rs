@@ -56,6 +56,25 @@ pub(crate) const REQUIRED_OF_DATABASE: [&str; 9] = [
     "removals of backups",
 ];
 
+/// The same for the seeds of absences that run by default.
+pub(crate) const REQUIRED_OF_ABSENCES: [&str; 15] = [
+    "returns within the timeout",
+    "absences in maintenance",
+    "absences after a drain",
+    "absences beyond the timeout",
+    "silent agents",
+    "early steps refused",
+    "reinstalls",
+    "late mounts",
+    "advice before a late mount",
+    "hardware changes",
+    "reported shortfalls",
+    "refusals of gone agents",
+    "adoptions",
+    "steps recover",
+    "steps keep_recovered",
+];
+
 #[derive(Debug)]
 pub(crate) struct Coverage {
     members: u64,

@@ -64,15 +64,8 @@ impl<'a> Losses<'a> {
         }
         self.maybe_lose(if self.count == 0 { 1.0 } else { 0.25 }).await?;
         self.operator.end_faults();
-        while !(self.consult().await? && self.do_all_run()) {}
+        while !(self.consult().await? && self.operator.do_all_run()) {}
         self.operator.observe(|it| it.copies.check_decided())
-    }
-
-    fn do_all_run(&self) -> bool {
-        let seen = self.operator.shared.observations.lock();
-        let copies = &seen.routine.as_ref().unwrap().copies;
-        (0..self.operator.parameters.members)
-            .all(|index| copies.newest_of(index).any(|it| seen.services.is_in_use(it)))
     }
 
     /// Starts operations that nobody has advised, as another operator might.
@@ -149,7 +142,7 @@ impl<'a> Losses<'a> {
         let findings = self.operator.run_doctor().await;
         let chosen = findings.iter().filter_map(|it| self.operator.choose(&it.steps));
         let (lossy, safe): (Vec<&Step>, Vec<&Step>) = chosen.partition(|it| it.gives_up_data);
-        if lossy.is_empty() && self.operator.have_faults_ended() && self.do_all_run() {
+        if lossy.is_empty() && self.operator.have_faults_ended() && self.operator.do_all_run() {
             self.repair(|it| it == Repair::Last);
         }
         let mut has_acted = false;

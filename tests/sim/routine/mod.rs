@@ -7,6 +7,7 @@
 //! - `jobs.rs`: the operator's backups, restores and recoveries of instances
 //! - `losses.rs`: the variant in which machines and disks are lost
 //! - `database/`: the variant with a replicated database, which has checks of its own
+//! - `absences/`: the variant in which machines return with their disks
 //! - `survey.rs`, `advice.rs`: the operator runs `doctor`, and takes advised steps
 //! - `consent.rs`: checks those steps
 //! - `repositories.rs`: checks the snapshots and switches of jobs
@@ -16,6 +17,7 @@
 //!
 //! `nodes/processes.rs` checks `spread`, and `world/routine.rs` has the scenario's loop.
 
+pub(crate) mod absences;
 mod advice;
 mod budget;
 mod consent;
@@ -29,10 +31,12 @@ mod repositories;
 mod runbook;
 mod survey;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use resources::types::id::{LogIndex, TaskId};
 
+use self::absences::Host;
 use self::budget::Budget;
 use self::copies::Copies;
 use self::coverage::Coverage;
@@ -55,6 +59,8 @@ pub(crate) const FIRST_CRASH_SEED: u64 = 3_000_000;
 pub(crate) const FIRST_LOSS_SEED: u64 = 4_000_000;
 /// From this seed on, the service is a replicated database.
 pub(crate) const FIRST_DATABASE_SEED: u64 = 5_000_000;
+/// From this seed on, machines are absent, and return with their disks.
+pub(crate) const FIRST_ABSENCE_SEED: u64 = 6_000_000;
 const SERVICE: &str = "db";
 
 /// The parameters that a seed selects.
@@ -67,6 +73,7 @@ pub(crate) struct Parameters {
     pub(crate) has_backups: bool,
     pub(crate) has_stops: bool,
     pub(crate) has_losses: bool,
+    pub(crate) has_absences: bool,
     /// The seed of the replicated database, if there is one.
     pub(crate) database: Option<u64>,
 }
@@ -96,6 +103,9 @@ pub(crate) struct Routine {
     pub(crate) machine_to_lose: Option<u64>,
     /// The last such machine, if its power was cut.
     pub(crate) lost_machine: Option<u64>,
+    pub(crate) hosts: BTreeMap<u64, Host>,
+    /// The machines that have mounted their disk late.
+    pub(crate) late_mounts: BTreeSet<u64>,
     repositories: Repositories,
     listed: Vec<consent::Listed>,
     checked: LogIndex,
@@ -112,6 +122,8 @@ impl Routine {
             hardware: Vec::new(),
             machine_to_lose: None,
             lost_machine: None,
+            hosts: BTreeMap::new(),
+            late_mounts: BTreeSet::new(),
             repositories: Repositories::default(),
             listed: Vec::new(),
             checked: LogIndex(0),
@@ -143,13 +155,15 @@ impl Routine {
         self.copies.newest_exist()
     }
 
-    /// Returns whether a volume has a reason to be unavailable: its disk was lost, or the masters
-    /// were restored before it was filled.
+    /// Returns whether a volume has a reason to be unavailable: its disk was lost or mounted late,
+    /// or the masters were restored before it was filled.
     pub(crate) fn may_be_unavailable(&self, directory: &Directory) -> bool {
         let version = self.copies.version(directory);
         let is_unused =
             version == copies::EMPTY || self.repositories.origins.contains_key(&version);
-        self.copies.was_erased(directory) || self.copies.are_masters_restored && is_unused
+        self.copies.was_erased(directory)
+            || self.late_mounts.contains(&directory.0)
+            || self.copies.are_masters_restored && is_unused
     }
 
     pub(crate) fn record_restore(&mut self) {

@@ -16,6 +16,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::absences::Absences;
 use super::database::operator::Administrator;
 use super::losses::{Losses, Repair};
 use super::{Parameters, Routine, SERVICE};
@@ -93,6 +94,9 @@ impl RoutineOperator {
         }
         if self.parameters.has_backups {
             self.enable_backups().await;
+        }
+        if self.parameters.has_absences {
+            return Ok(Box::pin(Absences::run(&mut self)).await?);
         }
         if self.parameters.database.is_some() {
             return Ok(Box::pin(Administrator::new(&mut self).run()).await?);
@@ -296,6 +300,14 @@ impl RoutineOperator {
     /// Returns a time in the trash that ends during the run.
     fn grace(&mut self) -> String {
         format!("{}ms", self.random.random_range(0..2_500))
+    }
+
+    /// Returns whether all members run on their newest data.
+    pub(super) fn do_all_run(&self) -> bool {
+        let seen = self.shared.observations.lock();
+        let copies = &seen.routine.as_ref().unwrap().copies;
+        (0..self.parameters.members)
+            .all(|index| copies.newest_of(index).any(|it| seen.services.is_in_use(it)))
     }
 
     pub(super) fn machine_of(&self, index: u64) -> Option<u64> {

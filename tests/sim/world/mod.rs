@@ -61,7 +61,7 @@ use crate::nodes::threads::DelayedThreadPool;
 use crate::nodes::{agent, master};
 use crate::observations::Observations;
 use crate::routine::operator::RoutineOperator;
-use crate::routine::{FIRST_CRASH_SEED, FIRST_LOSS_SEED, FIRST_SEED, Routine};
+use crate::routine::{FIRST_ABSENCE_SEED, FIRST_CRASH_SEED, FIRST_LOSS_SEED, FIRST_SEED, Routine};
 
 /// Simulated time within which the cluster must become quiescent after the last fault.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -119,6 +119,7 @@ impl World {
                 masters: running.clone(),
                 is_enabled: Arc::new((id <= size.masters).into()),
                 has_losses: seed >= FIRST_LOSS_SEED,
+                spans_elections: seed >= FIRST_ABSENCE_SEED && !seed.is_multiple_of(4),
             };
             masters.insert(id, machine.clone());
             sim.host(master::name(id), move || machine.clone().run(size.masters));

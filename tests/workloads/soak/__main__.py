@@ -4,7 +4,7 @@ After each round the faults are repaired, and an operator follows the cluster's 
 well. The seed chooses the steps, but their timing varies between runs. Odd seeds have one master,
 and even seeds three. Every third seed has scheduled backups. After the rounds, a replicated database
 has some incidents. The example framework runs beside the services, with operation ids for half of
-the seeds.
+the seeds. Half have their volumes on PATH disks, and only those reinstall hosts and mount late.
 
 - `actions.py`: the steps
 - `writer.sh`, `journal.py`: the instances, and the safety checks of what they report
@@ -75,11 +75,13 @@ def converge(cluster):
         cluster.keeper.check()
         checks.is_spread_and_movable(cluster)
         checks.listed_backups_exist()
+        checks.nothing_is_below_the_mounts()
 
     until(look)
     backups = set(until(open_jobs))
     until(lambda: checks.expect("unfinished backups", backups & set(open_jobs()), set()))
     cluster.journal.end_round()
+    cluster.trusted = None
     advice.repeat(cluster)
     log("all is well")
 
@@ -107,7 +109,8 @@ def soak(seed, rounds, skipped, incidents):
     del hosts.AGENTS[4:], hosts.MASTERS[1 if seed % 2 else 3 :]
     # Swarm testing: a run with fewer kinds of steps tries more of their combinations.
     weights = dict(rng.sample(list(WEIGHTS.items()), len(WEIGHTS) * 2 // 3))
-    cluster = Cluster(rng, None if seed % 3 else "40s", ["--operation-ids"] * (seed // 2 % 2))
+    keeper_flags = ["--operation-ids"] * (seed // 2 % 2)
+    cluster = Cluster(rng, None if seed % 3 else "40s", keeper_flags, has_path_disks=seed % 8 < 4)
     until(lambda: holdfast("secret set restic --role db --from-file -", input="for the backups"))
     converge(cluster)
     for service in SIZES:

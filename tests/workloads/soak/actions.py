@@ -5,14 +5,16 @@ continues, and its second half undoes the first.
 """
 
 import os
+import shutil
 import signal
 import time
 from contextlib import suppress
+from pathlib import Path
 
 import advice
 import hosts
 from cluster import SIZES, TOKEN_PREFIX, Outcome, agent_states, instances, log, members, open_jobs
-from hosts import AGENTS, MASTERS, query, require, until
+from hosts import AGENTS, MASTERS, holdfast, query, require, until
 from journal import ROLLBACK, WIPE, service_of
 
 WEIGHTS = {}
@@ -173,6 +175,8 @@ class Step:
 
     @action(4)
     def restore_masters(self):
+        if not self.cluster.may_rely_on("agents"):
+            return
         file = f"step-{self.number}.snap"
         if self.attempt(f"snapshot save {file}") != Outcome.DONE:
             return
@@ -234,6 +238,61 @@ class Step:
     def power_loss(self):
         return self.outage(self.host, hosts.power_off, hosts.power_on)
 
+    def owners_host(self) -> str:
+        return self.one_of(self.host, self.host, self.cluster.keeper.latest().host)
+
+    @action(3)
+    def reinstall(self):
+        def erase(host: str) -> None:
+            hosts.power_off(host)
+            # An agent that was just reinstalled may not have created it yet.
+            with suppress(FileNotFoundError):
+                shutil.rmtree(f"cluster/data/{host}/agent")
+
+        if hosts.MOUNTS and self.cluster.may_rely_on("masters"):
+            yield from self.outage(self.owners_host(), erase, hosts.power_on)
+
+    @action(3)
+    def mount_late(self):
+        def reboot(host: str) -> None:
+            # A reinstalled host needs its disk to learn which agent it is.
+            checkpoint = Path(f"cluster/data/{host}/agent/meta/agent.redb")
+            until(lambda: require(checkpoint.exists(), f"{host} has no checkpoint"))
+            hosts.power_off(host)
+            command = hosts.MOUNTS.pop(host)
+            hosts.power_on(host)
+            hosts.MOUNTS[host] = command
+            # The agent must look at the empty mount point first.
+            until(lambda: require(hosts.output("ss", "-N", host, "-Htln", "sport 5051"), "no agent"))
+
+        def mount(host: str) -> None:
+            hosts.shell(f"nsenter --mount --target {hosts.agent_pid(host)} {hosts.MOUNTS[host]}")
+
+        if hosts.MOUNTS:
+            yield from self.outage(self.one_of(self.owners_host(), self.spare), reboot, mount)
+
+    @action(3)
+    def return_after_gone(self):
+        host, is_early = self.owners_host(), self.one_of(False, True)
+        if host in self.cluster.faulty_hosts or not self.cluster.may_rely_on("masters"):
+            return
+        (agent,) = (it["id"] for it in until(lambda: query("agent list")) if it["hostname"] == host)
+
+        def remove(host: str) -> None:
+            hosts.power_off(host)
+            self.attempt(f"agent gone {agent} --yes")
+
+        def adopt(host: str) -> None:
+            if is_early:
+                hosts.power_on(host)
+                self.linger(3)
+            until(lambda: holdfast(f"agent adopt {agent} --yes"))
+            # An agent that was refused has exited, or is about to.
+            hosts.crash([host])
+            hosts.power_on(host)
+
+        yield from self.outage(host, remove, adopt)
+
     @action(3)
     def give_up_machine(self):
         for duration in self.power_loss():
@@ -246,6 +305,9 @@ class Step:
             require(presence in ("away", "unreachable", "unregistered"), presence)
 
         until(is_missed)
+        # An operator's own command needs no timeout, unlike the advice.
+        if self.number % 2:
+            hosts.await_timeout(self.host)
         # Only a machine that is off may be given up, and the instance may have left this one.
         if (self.instance, self.host) not in [(it["name"], it["host"]) for it in until(instances)]:
             return

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import hosts
-from cluster import TOKEN_PREFIX, agent_states, instances, open_jobs
+from cluster import PATH_DISK, TOKEN_PREFIX, agent_states, instances, open_jobs
 from hosts import AGENTS, Failed, holdfast, query, require
 from journal import is_available, service_of
 
@@ -75,6 +75,11 @@ def listed_backups_exist():
         require(any(stored), f"the repository lacks the backup {backup['backup_id']}")
 
 
+def nothing_is_below_the_mounts() -> None:
+    """Only the hosts mount their disks, so this process sees the directory below all of them."""
+    expect("files below the mount point", list(Path(PATH_DISK).glob("*")), [])
+
+
 def nothing_is_left():
     for kind in "service", "volume", "reservation":
         expect(f"{kind} list", query(f"{kind} list"), [])
@@ -86,9 +91,9 @@ def nothing_is_left():
         mounts = Path(f"/proc/{agent}/mounts").read_text().splitlines()
         expect(f"mounts on {host}", [it for it in mounts if f"{folder}/" in it], [])
         for parent in ".leftovers", ".staging/*", ".trash/*", "secret-files", "transfers":
-            expect("temporary files", list(folder.glob(f"{parent}/*")), [])
-        expect("volume directories", list(folder.glob("volumes/*/db/*")), [])
-        for file in filter(Path.is_file, folder.rglob("*")):
+            expect("temporary files", list(folder.parent.glob(f"*/{parent}/*")), [])
+        expect("volume directories", list(folder.parent.glob("*/volumes/*/db/*")), [])
+        for file in filter(Path.is_file, folder.parent.rglob("*")):
             with suppress(FileNotFoundError):
                 require(TOKEN_PREFIX.encode() not in file.read_bytes(), f"{file} holds a secret")
 

@@ -12,6 +12,7 @@ from journal import Journal
 from keeper import Keeper
 
 SIZES = {"single": 1, "group": 3}
+PATH_DISK = "/mnt/data"
 TOKEN_PREFIX = "soak-token-"
 # A command that is still waiting after this many seconds has an unknown outcome.
 COMMAND_TIMEOUT = 45
@@ -47,28 +48,38 @@ def open_jobs(except_kind=""):
     return [(group, number) for group, number, it in jobs if not it.get("ended_at")]
 
 
-def configure(host):
+def configure(host, has_path_disk):
     if host in hosts.MASTERS:
         kind, settings = "master", {"agent-ping-timeout": "2secs", "max-agent-ping-timeouts": 3}
     else:
         kind, settings = "agent", {"resources": "cpus:4;mem:1024;disk:4096"}
         settings["backup-dirs"] = str(Path("repositories").resolve())
+        if has_path_disk:
+            # It shares the host's image, and so its power cuts.
+            source = Path(f"cluster/data/{host}/disk").resolve()
+            hosts.shell(f"mkdir -p {source} {PATH_DISK}")
+            hosts.MOUNTS[host] = f"mount --bind {source} {PATH_DISK}"
+            compute = hosts.scalar("cpus", 4), hosts.scalar("mem", 1024)
+            settings["resources"] = json.dumps([*compute, hosts.path_disk(PATH_DISK, 4096)])
     with Path(f"cluster/hosts/{host}/{kind}.toml").open("a") as file:
         file.writelines(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
 
 
 class Cluster:
-    def __init__(self, rng, backup_interval, keeper_flags):
+    def __init__(self, rng, backup_interval, keeper_flags, has_path_disks):
         self.journal = Journal(Path("journal").resolve())
         self.token = TOKEN_PREFIX + "0"
         self.services = {name: self.definition(name, rng, backup_interval) for name in SIZES}
         # Whether the masters may have other definitions or another token than these.
         self.may_differ = True
         self.faulty_hosts = set()
+        # "masters" or "agents", once a step of this round relies on their records.
+        self.trusted = None
         # The advised commands that name a lost machine, to run again once all is well.
         self.old_advice = []
         Path("repositories").mkdir()
-        hosts.create(configure)
+        hosts.create(lambda host: configure(host, has_path_disks))
+        keeper_flags = keeper_flags + [f"--disk={PATH_DISK}"] * has_path_disks
         self.keeper = Keeper("keeper", Journal(Path("keeper.journal").resolve()), keeper_flags)
 
     def definition(self, name, rng, backup_interval):
@@ -130,6 +141,11 @@ class Cluster:
             for service in self.services:
                 self.insist(self.apply(service))
                 self.insist(self.attempt(f"service start {service}"))
+
+    def may_rely_on(self, side: str) -> bool:
+        """Masters and agents get their records back from each other, so one side must keep them."""
+        self.trusted = self.trusted or side
+        return self.trusted == side
 
     def wanted(self):
         """Maps each instance that should run to its definition."""

@@ -152,6 +152,8 @@ class Database:
 
     def lose_two(self, names: list[str]) -> None:
         self.lose(names[:2])
+        for host in self.off | self.silent:
+            hosts.await_timeout(host)
         until(self.consult)
         self.repair(self.rng.choice(sorted(self.off | self.silent)))
         until(self.heal)
@@ -203,7 +205,11 @@ class Database:
     def consult(self) -> list[str]:
         """Runs `doctor` once, checks all its steps, and takes the first that is possible."""
         before, found, after = self.ledger(), advice.findings(), self.ledger()
+        # An absence that is brief after the report was no loss during it.
+        brief = {it["hostname"] for it in query("agent list") if hosts.absence(it) == "brief"}
         for step in (step for it in found for step in it["steps"]):
+            if step["gives_up_data"] and self.host_in(step) in brief & (self.off | self.silent):
+                raise Violation(f"doctor advises `{step['command']}` for a brief absence")
             wrong = [harm(it, step["action"], self.host_in(step)) for it in (before, after)]
             if all(wrong):
                 raise Violation(f"doctor advises `{step['command']}`, but {wrong[0]}")

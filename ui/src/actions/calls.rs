@@ -2,6 +2,7 @@
 //! API judges everything else.
 
 use client::Request;
+use edge::input::size::megabytes;
 use resources::format::parse;
 use resources::format::wire::Format;
 use resources::types::role::Role;
@@ -84,6 +85,12 @@ async fn normalize(cx: &Context, action: Action, form: &mut Params) -> Result<()
             }
             (name @ ("agent" | "to"), value, _) if !value.is_empty() => {
                 agent_id(cx, value).await.map_err(|error| error.at(name))?
+            }
+            (name @ ("size" | "mem" | "disk"), value, _)
+                if value.ends_with(char::is_alphabetic) =>
+            {
+                let text = format!("'{value}' is not a size. Enter MiB, or a unit as in 10GiB.");
+                megabytes(value).ok_or_else(|| Error::invalid(text).at(name))?.to_string()
             }
             (_, value, _) => value.to_owned(),
         };

@@ -57,9 +57,10 @@ const fn text(name: &'static str, label: &'static str, help: &'static str) -> Fi
     Field { name, label, help, choices: &[] }
 }
 
+const SIZE_HELP: &str = "In MiB, or with a unit such as 10GiB.";
 const AGENT: Field = text("agent", "Agent", "A host name, an id, or its end such as S0.");
 const ROLE: Field = text("role", "Role", "An existing role or a new one.");
-const SIZE: Field = text("size", "Size", "In MiB.");
+const SIZE: Field = text("size", "Size", SIZE_HELP);
 const TASK_GRACE: Field =
     text("grace", "Longest grace period", "Such as 30s. Leave empty for each task's own.");
 const SOURCE: Field = Field {
@@ -96,8 +97,8 @@ static SPECS: &[Spec] = &[
             AGENT,
             ROLE,
             text("cpus", "CPUs", ""),
-            text("mem", "Memory", "In MiB."),
-            text("disk", "Disk", "In MiB."),
+            text("mem", "Memory", SIZE_HELP),
+            text("disk", "Disk", SIZE_HELP),
             text("resources", "Other resources", "Such as gpus:1;ports:[31000-31009]"),
             text("labels", "Labels", "Such as env=prod, team=ads"),
         ],

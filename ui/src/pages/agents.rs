@@ -1,6 +1,7 @@
 //! The page of an agent.
 
-use schema::{AgentRow, routes};
+use schema::filters::ONLY_COPY;
+use schema::{Absence, AbsenceKind, AgentRow, Volume, WithAbsence, routes};
 
 use super::drains;
 use super::lists::{OPERATIONS, RESERVATIONS, TASKS, VOLUMES};
@@ -9,7 +10,10 @@ use crate::api::Error;
 use crate::context::Context;
 use crate::url;
 use crate::view::cell::{self, Cell, field};
-use crate::view::{Body, Notice, Page, Section};
+use crate::view::{Body, Notice, Page, Section, format};
+
+/// Maximum number of only copies that an agent's page names.
+const ONLY_COPIES_MAX: usize = 100;
 
 /// Returns the tiles for the resources of one agent or of all.
 pub(super) fn capacity(of: &AgentRow) -> Vec<(&'static str, Cell)> {
@@ -20,7 +24,8 @@ pub(super) fn capacity(of: &AgentRow) -> Vec<(&'static str, Cell)> {
 }
 
 pub(super) async fn detail(cx: &Context, id: &str) -> Result<Page, Error> {
-    let (summary, here) = (cx.find::<AgentRow>(&[("id", id)]).await?, [("agent_id", id)]);
+    let summary = cx.find::<WithAbsence<AgentRow>>(&[("id", id)]).await?;
+    let here = [("agent_id", id)];
     let (agent, reservations, volumes, tasks, operations) = futures::try_join!(
         cx.api.get(routes::get_agent(id)),
         RESERVATIONS.related(cx, &here),
@@ -28,6 +33,7 @@ pub(super) async fn detail(cx: &Context, id: &str) -> Result<Page, Error> {
         TASKS.related(cx, &here),
         OPERATIONS.related(cx, &here),
     )?;
+    let since = summary.absence.as_ref().map(|it| it.since).or(agent.absent_since);
     let facts = vec![
         ("Id", cell::text(id).class("mono")),
         ("Address", field(&agent.address).class("mono")),
@@ -35,13 +41,18 @@ pub(super) async fn detail(cx: &Context, id: &str) -> Result<Page, Error> {
         ("Principal", field(&agent.principal)),
         ("Unconfirmed orders", field(&agent.pending)),
         ("Unreachable in", cell::duration(agent.unreachable_in)),
-        ("Absent since", cell::time(agent.absent_since)),
+        ("Absent since", cell::time(since)),
         ("Drain started", cell::time(agent.drain.as_ref().map(|it| it.since))),
         ("History", cell::link("Audit log", url::query("/ui/audit", &here))),
     ];
     let (drain, drain_actions) = Box::pin(drains::of_agent(cx, &agent)).await;
+    let mut notices = Vec::from_iter(inconsistency(&summary));
+    if let Some(it) = &summary.absence {
+        let only_copies = Box::pin(only_copies(cx, id)).await;
+        notices.push(only_copies.into_iter().fold(absence(it), Notice::line));
+    }
     let mut page = Page::detail("Agents", &agent.hostname, &summary.state)
-        .with(obstacle(&summary).map(|notice| Section::new("", Body::Notices(vec![notice]))));
+        .with((!notices.is_empty()).then(|| Section::new("", Body::Notices(notices))));
     page.sections.extend(drain);
     page = page
         .section("", Body::Tiles(capacity(&summary)))
@@ -56,20 +67,42 @@ pub(super) async fn detail(cx: &Context, id: &str) -> Result<Page, Error> {
     Ok(page)
 }
 
-/// Returns the reason why an agent executes no orders.
-fn obstacle(summary: &AgentRow) -> Option<Notice> {
-    if summary.state == "inconsistent" {
-        let notice = Notice::new("bad", "The agent's disk differs from the masters' state");
-        return Some(notice.line("Resolve the differences with “holdfast agent reconcile”."));
-    }
-    let notice = Notice::new("warn", "The agent is not connected")
-        .line("Its reservations and volumes are kept, and its orders wait until it is back.");
-    (!summary.connected).then_some(notice)
+/// Says why an agent is not serving.
+pub(super) fn absence(absence: &Absence) -> Notice {
+    let tone = match absence.kind {
+        AbsenceKind::Planned => "info",
+        AbsenceKind::Lost => "bad",
+        _ => "warn",
+    };
+    let title = format!("Host {}: {}", absence.hostname, absence.describe(format::now()));
+    Notice::new(tone, &title).line("Its reservations and volumes are kept.")
+}
+
+/// Names the volumes that would be lost with the agent.
+async fn only_copies(cx: &Context, id: &str) -> Option<String> {
+    let route = routes::list_volumes().query([("agent_id", id)]).flag(ONLY_COPY, true);
+    let all = cx.api.optional::<Vec<Volume>>(route.into()).await.ok()?;
+    let named = all.iter().take(ONLY_COPIES_MAX).map(|it| format!("{}/{}", it.role, it.id));
+    let more = all.len().saturating_sub(ONLY_COPIES_MAX);
+    let names: Vec<_> = named.chain((more > 0).then(|| format!("and {more} more"))).collect();
+    (!all.is_empty()).then(|| format!("It has the only copy of {}.", names.join(", ")))
+}
+
+fn inconsistency(summary: &AgentRow) -> Option<Notice> {
+    let notice = Notice::new("bad", "The agent's disk differs from the masters' state")
+        .line("Resolve the differences with “holdfast agent reconcile”.");
+    (summary.state == "inconsistent").then_some(notice)
 }
 
 /// Explains an order that an agent has not finished.
 pub(super) async fn why_pending(cx: &Context, id: &str) -> Result<Section, Error> {
-    let notice = obstacle(&cx.find::<AgentRow>(&[("id", id)]).await?).unwrap_or_else(|| {
+    let summary = cx.find::<WithAbsence<AgentRow>>(&[("id", id)]).await?;
+    let notice = inconsistency(&summary).unwrap_or_else(|| {
+        if !summary.connected {
+            let plain = || Notice::new("warn", "The agent is not connected");
+            let notice = summary.absence.as_ref().map_or_else(plain, absence);
+            return notice.line("Its orders wait until it is back.");
+        }
         Notice::new("info", "The agent is connected, but has not reported the result yet")
             .line("Preparing a large volume, or fetching a task's files and image, takes time.")
     });

@@ -1,6 +1,8 @@
 //! The lists that have a page of their own and also appear on the pages of related entries.
 
-use schema::{AgentRow, FrameworkRow, OperationRow, ReservationRow, TaskRow, VolumeRow};
+use schema::{
+    AgentRow, FrameworkRow, OperationRow, ReservationRow, TaskRow, VolumeRow, WithAbsence,
+};
 
 use super::list::List;
 use crate::actions::Action;
@@ -8,19 +10,23 @@ use crate::url;
 use crate::view::cell::{self, field};
 use crate::view::format;
 
-pub(super) static AGENTS: List<AgentRow> = List {
+pub(super) static AGENTS: List<WithAbsence<AgentRow>> = List {
     title: "Agents",
     about: "The machines that provide resources.",
     columns: &[
         ("Agent", "hostname", |it| cell::agent(&it.id, &it.hostname)),
-        ("State", "state", |it| cell::state(&it.state)),
+        ("State", "state", |it| cell::state_with_absence(&it.state, it.absence.as_ref())),
         ("CPUs", "-cpus", |it| cell::capacity(&it.shares, "cpus", it.cpus)),
         ("Memory", "-mem", |it| cell::capacity(&it.shares, "mem", it.mem)),
         ("Disk", "-disk", |it| cell::capacity(&it.shares, "disk", it.disk)),
         ("Tasks", "-tasks", |it| field(&it.tasks)),
     ],
     sort: "hostname",
-    filters: &[("Needs attention", "healthy", "false"), ("Draining", "state", "draining")],
+    filters: &[
+        ("Needs attention", "healthy", "false"),
+        ("Draining", "state", "draining"),
+        ("Planned absence", "absence", "planned"),
+    ],
     empty: ("No agents yet", "Run “holdfast agent” on a machine to add its resources."),
     action: None,
 };
@@ -45,12 +51,12 @@ pub(super) static RESERVATIONS: List<ReservationRow> = List {
     action: Some(Action::Reserve),
 };
 
-pub(super) static VOLUMES: List<VolumeRow> = List {
+pub(super) static VOLUMES: List<WithAbsence<VolumeRow>> = List {
     title: "Volumes",
     about: "Reserved disk whose data outlives tasks.",
     columns: &[
         ("Volume", "id", |it| cell::pages(&["volumes", &it.agent_id, &it.role], &[&it.id])),
-        ("State", "state", |it| cell::state(&it.state)),
+        ("State", "state", |it| cell::state_with_absence(&it.state, it.absence.as_ref())),
         ("Role", "role", |it| cell::role(&it.role)),
         ("Agent", "hostname", |it| cell::agent(&it.agent_id, &it.hostname)),
         ("Size", "-size", |it| cell::text(format::amount("disk", it.size))),

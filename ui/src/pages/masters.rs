@@ -1,7 +1,7 @@
 //! The masters, their drills, and the elections that any of them has seen.
 
 use futures::future::join_all;
-use schema::{Election, MasterFitness, Member, Server, routes};
+use schema::{Election, Fitness, MasterFitness, Member, Server, routes};
 
 use super::doctor::ask;
 use super::drills;
@@ -85,6 +85,19 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
         .with(drills.as_ref().map(drills::summary))
         .with(drills.as_ref().map(drills::recent))
         .section("Elections", ELECTIONS.plain(&elections)))
+}
+
+/// Returns the tile of the masters on the overview.
+pub(super) async fn tile(cx: &Context) -> Result<(&'static str, Cell), Error> {
+    let members = cx.api.get(routes::list_servers()).await?;
+    let (fitness, statuses) = futures::join!(
+        cx.api.optional::<Fitness>(routes::get_fitness().into()),
+        join_all(members.iter().map(|member| ask(cx, member, routes::get_server()))),
+    );
+    let count = format!("{} of {}", statuses.iter().flatten().count(), members.len());
+    let tolerated = fitness.unwrap_or_default().failures_tolerated;
+    let note = tolerated.map(|it| format!("Failures tolerated: {it}")).unwrap_or_default();
+    Ok(("Masters answering", cell::link(count, "/ui/masters").note(note)))
 }
 
 fn timeline(seen: Vec<Election>) -> Vec<(Election, f64)> {

@@ -4,7 +4,7 @@ use schema::{AgentRow, Found, RoleRow, SearchKind, TaskRow, routes};
 
 use super::list::List;
 use super::lists::OPERATIONS;
-use super::{doctor, drills, services};
+use super::{doctor, drills, masters, services};
 use crate::actions::Action;
 use crate::api::Error;
 use crate::context::Context;
@@ -38,10 +38,13 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
         async { Ok(services::summary(cx).await) },
         async { Ok(drills::read(cx).await) },
     )?;
+    let connected = cx.search::<AgentRow>(&[("connected", "true"), ("limit", "0")]).await?;
+    let masters = Box::pin(masters::tile(cx)).await?;
     let sums = &agents.sums.unwrap_or_default();
-    let count = cell::link(format::number(agents.total.unwrap_or(0) as f64), "/ui/agents");
-    let tasks = format!("Tasks: {}", format::number(tasks.total.unwrap_or(0) as f64));
-    let mut tiles = vec![("Agents", count.note(tasks))];
+    let [all, connected, tasks] = [agents.total, connected.total, tasks.total]
+        .map(|it| format::number(it.unwrap_or(0) as f64));
+    let count = cell::link(format!("{connected} of {all}"), "/ui/agents");
+    let mut tiles = vec![masters, ("Agents connected", count.note(format!("Tasks: {tasks}")))];
     tiles.extend(super::agents::capacity(sums));
 
     let shares: Vec<_> = roles.items.into_iter().map(|role| (role, sums.clone())).collect();

@@ -1,8 +1,8 @@
 //! The pages of a reservation and of a volume.
 
-use schema::{Label, MoveState, ReservationType, Volume, VolumeRow, routes};
+use schema::{Label, MoveState, ReservationType, Volume, VolumeRow, WithAbsence, routes};
 
-use super::agents::why_pending;
+use super::agents::{absence, why_pending};
 use super::lists::{OPERATIONS, TASKS, VOLUMES};
 use crate::actions::Action;
 use crate::api::Error;
@@ -65,7 +65,7 @@ pub(super) async fn volume(
     let users = [("volumes", id), key[1], key[2]];
     let (entry, summary, tasks, operations) = futures::try_join!(
         cx.volume(&key),
-        cx.find::<VolumeRow>(&key),
+        cx.find::<WithAbsence<VolumeRow>>(&key),
         TASKS.related(cx, &users),
         OPERATIONS.related(cx, &users),
     )?;
@@ -73,7 +73,8 @@ pub(super) async fn volume(
     if !entry.confirmed {
         page.sections.push(why_pending(cx, &entry.agent_id).await?);
     }
-    let notices = notices(cx, &entry).await;
+    let mut notices = notices(cx, &entry).await;
+    notices.extend(summary.absence.as_ref().filter(|_| entry.confirmed).map(absence));
     if !notices.is_empty() {
         page = page.section("", Body::Notices(notices));
     }

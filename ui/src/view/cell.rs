@@ -1,6 +1,6 @@
 //! One value in a table or a list of properties, and the links between pages.
 
-use schema::{Label, Shares};
+use schema::{Absence, Label, Shares};
 
 use super::Link;
 use super::format::{self, Text};
@@ -108,12 +108,19 @@ pub(crate) fn state(name: &str) -> Cell {
         "failed" | "error" | "lost" | "dropped" | "unreachable" | "unavailable" | "refused"
         | "inconsistent" | "halted" | "degraded" | "down" | "backoff" | "unfit" => "badge bad",
         "pending" | "disconnected" | "draining" | "trash" | "waiting" | "candidate" | "killing"
-        | "deleting" | "superseded" | "skipped" | "overdue" | "unplanned" => "badge warn",
+        | "deleting" | "superseded" | "skipped" | "overdue" | "unplanned" | "absent" => {
+            "badge warn"
+        }
         "protected" | "moving" | "incoming" | "deploying" | "updating" | "staging" | "starting"
         | "copying" => "badge info",
         _ => "badge",
     };
     text(name).class(class)
+}
+
+/// Shows the state of an agent or a volume, and the reason why the agent is not serving.
+pub(crate) fn state_with_absence(name: &str, absence: Option<&Absence>) -> Cell {
+    state(name).note(absence.map(|it| it.describe(format::now())).unwrap_or_default())
 }
 
 pub(crate) fn amount(name: &str, value: f64) -> Cell {

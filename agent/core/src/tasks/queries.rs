@@ -57,10 +57,15 @@ impl Tasks {
 
     /// Returns the volumes that a live task or an executor holds.
     pub(crate) fn used_volumes(&self) -> BTreeSet<VolumeKey> {
+        self.used().filter_map(VolumeKey::of).collect()
+    }
+
+    /// Returns the resources of live tasks and of executors.
+    pub(crate) fn used(&self) -> impl Iterator<Item = &Resource> {
         let tasks = self.tasks.values().filter(|task| !task.status.state.is_terminal());
         let executors = self.executors.values().filter_map(|executor| executor.row.info.as_ref());
         let held = tasks.flat_map(|task| &task.row.info.resources);
-        held.chain(executors.flat_map(|info| &info.resources)).filter_map(VolumeKey::of).collect()
+        held.chain(executors.flat_map(|info| &info.resources))
     }
 
     pub(crate) fn wall_time(&self) -> Timestamp {

@@ -38,6 +38,7 @@ use resources::types::role::Role;
 struct Model {
     durable: DurableState,
     total: Resources,
+    shortfall: Resources,
 }
 
 impl Model {
@@ -88,6 +89,7 @@ impl Model {
             version: "1".to_owned(),
             attributes: Vec::new(),
             resources: [].into(),
+            shortfall: self.shortfall.iter().cloned().collect(),
             domain: None,
         };
         let checkpoint_id = CheckpointId::parse("k1").unwrap();
@@ -128,6 +130,10 @@ impl ScriptRunner {
         match word {
             "start" => {
                 self.model.total = parse::resources_text(rest, &Role::star()).unwrap();
+                self.boot()
+            }
+            "lack" => {
+                self.model.shortfall = parse::resources_text(rest, &Role::star()).unwrap();
                 self.boot()
             }
             "restart" => self.boot(),

@@ -69,7 +69,7 @@ pub(super) fn import(config: &Config, work_dir: &Path) -> Result<(), RunError> {
             MesosOrigin { digest, ..MesosOrigin::default() }
         }
     };
-    let declared = detect::resources(&with_defaults(config, &origin), &[])?;
+    let declared = detect::resources(&with_defaults(config, &origin))?;
     disks::check(work_dir, &declared, &[])?;
     let declared: Resources = declared.iter().collect();
     let total = apply_imported(&declared, &imported).map_err(|reason| {

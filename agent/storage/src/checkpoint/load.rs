@@ -103,6 +103,7 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
         checkpoint_id: required("checkpoint_id", row("checkpoint_id")?)?,
         boot_counter: optional("boot_counter", row("boot_counter")?)?.unwrap_or_default(),
         last_start: boot_id.zip(info),
+        explicit_names: optional("explicit", row("explicit")?)?.unwrap_or_default(),
         origin: optional("mesos", row("mesos")?)?,
         durable,
         total,

@@ -47,6 +47,7 @@ mod preallocated;
 mod rebuild;
 mod row;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::ErrorKind;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
@@ -102,6 +103,8 @@ pub struct Stored {
     pub boot_counter: u64,
     /// The host's boot id and the agent's info at the last start.
     pub last_start: Option<(String, AgentInfo)>,
+    /// The names in `--resources` at the last start. Older releases and rebuilds record none.
+    pub explicit_names: BTreeSet<String>,
     /// The core's durable state.
     pub durable: DurableState,
     /// All resources at `durable.applied_seq`.
@@ -119,6 +122,7 @@ impl Stored {
             checkpoint_id,
             boot_counter: 0,
             last_start: None,
+            explicit_names: BTreeSet::new(),
             durable: DurableState::default(),
             total: Resources::new(),
             origin: None,
@@ -137,6 +141,8 @@ pub struct StartRecord<'a> {
     pub boot_id: &'a str,
     /// The agent's current info.
     pub info: &'a AgentInfo,
+    /// The names in `--resources`.
+    pub explicit_names: Vec<&'a String>,
     /// The total, based on the currently declared resources.
     pub total: &'a Resources,
     /// Whether to delete the stored agent id.
@@ -241,6 +247,7 @@ impl Checkpoint {
             meta.insert("stamped_boot", encode(&start.boot_counter).as_slice())?;
             meta.insert("boot_id", encode(&start.boot_id).as_slice())?;
             meta.insert("info", encode(start.info).as_slice())?;
+            meta.insert("explicit", encode(&start.explicit_names).as_slice())?;
             if start.forgets_agent_id {
                 meta.remove("agent_id")?;
             }

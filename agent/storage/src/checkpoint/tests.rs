@@ -110,6 +110,7 @@ fn info() -> AgentInfo {
         version: "1".to_owned(),
         attributes: Vec::new(),
         resources: [].into(),
+        shortfall: Vec::new(),
         domain: None,
     }
 }
@@ -171,6 +172,7 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
             info: &info(),
             total: &expected,
             forgets_agent_id: false,
+            explicit_names: Vec::new(),
         };
         checkpoint.start(&start).unwrap();
     }
@@ -210,6 +212,7 @@ fn total_of_a_start_replaces_the_one_before() {
             info: &info(),
             total: &set(text),
             forgets_agent_id: false,
+            explicit_names: Vec::new(),
         };
         checkpoint.start(&start).unwrap();
         drop(checkpoint);

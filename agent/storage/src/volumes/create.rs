@@ -125,6 +125,8 @@ impl Volumes {
                 VolumeLocation::Mount(root) => self.prepare_mount(&new_volume, root)?,
                 VolumeLocation::Directory { root, relative } => {
                     self.check_unclaimed(&new_volume.location)?;
+                    // The periodic check may not have noticed an unmount yet.
+                    self.check_disk(root).map_err(|reason| new_volume.refusal(&reason))?;
                     self.prepare_directory(&new_volume, root, relative, &mut made.directories)
                         .map_err(new_volume.failure())?
                 }
@@ -147,7 +149,7 @@ impl Volumes {
         // Images follow their stamps, so that a replay does not take one for an operator's file.
         for (new_volume, ..) in prepared.iter().filter(|(.., limit)| *limit == Some(Limit::Image)) {
             let provided = self.provide_image(&new_volume.location, new_volume.size_bytes);
-            if provided.map_err(|reason| new_volume.limit_failure(&reason))? {
+            if provided.map_err(|reason| new_volume.refusal(&reason))? {
                 made.limits.push((new_volume.location.clone(), Limit::Image));
             }
         }
@@ -174,7 +176,7 @@ impl Volumes {
             Existing::Adopted | Existing::Vacant | Existing::Leftover => {}
         }
         let limit = self.new_limit(location, new_volume.size_bytes, is_empty);
-        let limit = limit.map_err(|reason| new_volume.limit_failure(&reason))?;
+        let limit = limit.map_err(|reason| new_volume.refusal(&reason))?;
         if let Some(quota @ Limit::Quota(_)) = limit {
             made.limits.push((location.clone(), quota));
         }
@@ -350,7 +352,7 @@ impl NewVolume {
         Ok(())
     }
 
-    fn limit_failure(&self, reason: &str) -> String {
+    fn refusal(&self, reason: &str) -> String {
         format!("cannot make {}: {reason}", self.location.path().display())
     }
 

@@ -12,6 +12,7 @@
 //! - `stamp.rs`: identifies directories across reboots and restores
 //! - `trash.rs`: moves directories to the trash and empties it
 //! - `deferred.rs`: repeats removals that have failed
+//! - `presence.rs`: detects PATH disks that are not mounted, or are another agent's
 //! - `rebuilt.rs`: recognises directories after the checkpoint was lost
 //! - `directory.rs`, `removal.rs`: directory operations on file descriptors
 //!
@@ -23,6 +24,7 @@ mod create;
 mod deferred;
 pub mod directory;
 pub mod enforcement;
+pub mod presence;
 pub mod rebuilt;
 mod removal;
 pub mod staging;
@@ -82,6 +84,7 @@ pub struct Volumes {
     owner: CheckpointId,
     /// The roots of all disks.
     roots: BTreeMap<PathBuf, Root>,
+    accepted: presence::AcceptedRoots,
     /// The number of leftover entries on all disks, shared among clones.
     leftovers: Arc<AtomicUsize>,
     /// The limit that new volumes get.
@@ -148,6 +151,7 @@ impl Volumes {
             work_dir: work_dir.to_owned(),
             owner: owner.clone(),
             roots,
+            accepted: Arc::default(),
             leftovers: Arc::default(),
             enforcement: VolumeEnforcement::None,
         }

@@ -11,7 +11,7 @@ use resources::set::Resources;
 use resources::types::id::{CheckpointId, Seq};
 
 use super::directory::{is_unmounted, list_entries};
-use super::stamp::{self, Stamp, StampedDirectory};
+use super::stamp::{self, StampedDirectory};
 use super::{VolumeLocation, Volumes, name_of, root_of};
 
 /// The directory of a volume that an agent at some work directory has created.
@@ -21,30 +21,51 @@ pub struct FoundVolume {
     /// Its CREATE order.
     pub seq: Seq,
     pub path: PathBuf,
+    /// The root of its disk.
+    pub root: PathBuf,
+    /// The path that its owner's work directory had.
+    pub work_dir: Option<PathBuf>,
+    /// Whether that path no longer holds its owner's work directory.
+    pub is_orphaned: bool,
 }
 
-/// Lists the directories on the declared disks whose stamp names this work directory.
+/// Lists the directories on the declared disks whose stamp names this work directory. Without any,
+/// it lists those that no work directory of this host owns.
 pub fn find_volumes(work_dir: &Path, declared: &Resources) -> Vec<FoundVolume> {
-    let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten();
     let disks = declared.iter().filter_map(|it| root_of(work_dir, it));
     let disks = disks.map(|(kind, root)| (root, kind == DiskSourceKind::Mount));
+    let disks: BTreeSet<_> = disks.chain([(work_dir.to_owned(), false)]).collect();
+    let all = disks.iter().flat_map(|(root, is_mount)| stamped_volumes(root, *is_mount));
+    let (own, mut others): (Vec<_>, Vec<_>) =
+        all.partition(|it| it.work_dir.as_deref() == Some(work_dir));
+    others.retain(|it| it.is_orphaned);
+    if own.is_empty() { others } else { own }
+}
+
+/// Lists the volumes of all agents on one disk.
+pub(super) fn stamped_volumes(root: &Path, is_mount: bool) -> Vec<FoundVolume> {
+    let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten();
     let mut locations = Vec::new();
-    for (root, is_mount) in disks.chain([(work_dir.to_owned(), false)]).collect::<BTreeSet<_>>() {
-        if is_mount {
-            locations.push(VolumeLocation::Mount(root));
-            continue;
-        }
+    if is_mount {
+        locations.push(VolumeLocation::Mount(root.to_owned()));
+    } else {
         let volumes = entries(root.join("volumes/roles")).flat_map(|role| entries(role.path()));
         locations.extend(volumes.filter_map(|volume| {
-            let relative = volume.path().strip_prefix(&root).ok()?.to_owned();
-            Some(VolumeLocation::Directory { root: root.clone(), relative })
+            let relative = volume.path().strip_prefix(root).ok()?.to_owned();
+            Some(VolumeLocation::Directory { root: root.to_owned(), relative })
         }));
     }
     let found = locations.into_iter().filter_map(|location| {
         let found = StampedDirectory::read(&location, &location.open().ok()?).ok()?;
-        let is_own = |it: &&Stamp| !it.is_destroyed && it.work_dir.as_deref() == work_dir.to_str();
-        let Stamp { owner, seq, .. } = found.stamps().find(is_own)?.clone();
-        Some(FoundVolume { owner, seq, path: location.path() })
+        let stamp = found.original().into_iter().chain(found.stamps()).next()?;
+        (!stamp.is_destroyed).then(|| FoundVolume {
+            owner: stamp.owner.clone(),
+            seq: stamp.seq,
+            path: location.path(),
+            root: root.to_owned(),
+            work_dir: stamp.work_dir.as_ref().map(PathBuf::from),
+            is_orphaned: stamp.is_orphaned(),
+        })
     });
     found.collect()
 }

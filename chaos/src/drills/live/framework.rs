@@ -1,6 +1,7 @@
 //! A v1 framework that suppresses offers, and asks for a status to test its calls and its stream.
-//! The masters remove it with the other canaries.
+//! The masters remove it with the other canaries. Also finds other frameworks that are down.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -13,6 +14,14 @@ use crate::wait;
 
 /// The pause between two calls while no event arrives.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Returns the names, by id, of the frameworks with tasks or volumes that are not subscribed.
+pub(super) async fn down(client: &Client) -> anyhow::Result<BTreeMap<String, String>> {
+    let path = client::latest::routes::get_diagnostics().path;
+    let faults = client.get::<client::latest::Diagnostics>(&path).await?.frameworks.into_iter();
+    let down = faults.filter(|it| it.outage.is_some() && it.name != ROLE);
+    Ok(down.map(|it| (it.framework_id, it.name)).collect())
+}
 
 pub(super) struct Framework {
     info: Value,

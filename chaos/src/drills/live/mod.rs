@@ -4,7 +4,7 @@
 //! - `lease.rs`: the steps of a drill at the masters
 //! - `fault.rs`: one fault, and the leaders and agents after it
 //! - `canary.rs`: reservations and volumes that count the acknowledged calls
-//! - `framework.rs`: a framework that takes no offers
+//! - `framework.rs`: a framework that takes no offers, and the outages of the others
 //! - `gap.rs`: measures the pauses between successful calls
 //! - `instances.rs`: detects restarts of the services' instances
 //! - `report.rs`: the result as text, JSON and HTML
@@ -23,7 +23,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context as _, ensure};
 use client::latest::{DRILL_ROLE as ROLE, DrillAction};
 use futures::future::join_all;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use self::canary::Canary;
 use self::fault::{Fault, Succession};
@@ -39,6 +39,8 @@ use crate::wait;
 
 /// The limit of each call.
 const DEADLINE: Duration = Duration::from_secs(90);
+/// The time for frameworks to return after the last fault. Marathon has to restart.
+const RETURN_TIME: Duration = Duration::from_secs(30);
 /// The pause between the reads of a wait. Some of them list all agents.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -72,7 +74,9 @@ pub async fn run(lease: &Lease, options: Options<'_>, record: &Record) -> anyhow
     };
     let work = Box::pin(async {
         drill.set_up().await?;
-        anyhow::Ok(drill.run_rounds().await)
+        let down = framework::down(&lease.client).await?;
+        let rounds = drill.run_rounds().await;
+        anyhow::Ok(if rounds.is_ok() { drill.await_frameworks(&down).await } else { rounds })
     });
     let result = tokio::select! {
         result = work => result,
@@ -166,6 +170,25 @@ impl Drill<'_> {
             self.report.rounds = round;
         }
         Ok(())
+    }
+
+    /// Waits for the frameworks to subscribe again, apart from those that were down `before`.
+    async fn await_frameworks(&mut self, before: &BTreeMap<String, String>) -> anyhow::Result<()> {
+        let end = Instant::now() + RETURN_TIME;
+        loop {
+            let mut down = framework::down(&self.lease.client).await?;
+            down.retain(|id, _| !before.contains_key(id));
+            if down.is_empty() || Instant::now() >= end || !self.record.is_running() {
+                self.report.frameworks_down = down;
+                return Ok(());
+            }
+            if down != self.report.frameworks_down {
+                let names = report::list(down.values().cloned());
+                (self.options.progress)(&format!("waiting for frameworks to return: {names}"));
+                self.report.frameworks_down = down;
+            }
+            wait::sleep(POLL_INTERVAL * 4).await;
+        }
     }
 
     /// Injects one fault while all canaries make calls.

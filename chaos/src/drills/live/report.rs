@@ -38,6 +38,8 @@ pub struct Report {
     pub(super) canaries_damaged: usize,
     pub(super) instances: usize,
     pub(super) instances_restarted: usize,
+    /// The names, by id, of the frameworks that did not subscribe again.
+    pub(super) frameworks_down: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -196,6 +198,9 @@ impl Report {
                     .to_owned(),
             );
         }
+        headline.warnings.extend(self.frameworks_down.iter().map(|(id, name)| {
+            format!("framework {id} '{name}' did not return; see `holdfast doctor`")
+        }));
         for (name, gap) in self.worst.measured() {
             let is_bound = self.failovers.iter().any(|it| it.ended_with_isolation.contains(&name));
             let bound = if is_bound || self.has_unmeasured_fault { "at least " } else { "" };
@@ -367,6 +372,13 @@ mod tests {
             assert_eq!((result.outcome, result.failover_seconds), (expected, Some(0.4)));
             assert_eq!(result.reason.is_none(), expected == DrillOutcome::Passed);
         }
+    }
+
+    #[test]
+    fn a_framework_that_did_not_return_is_named() {
+        let frameworks_down = [("c-0001".to_owned(), "web".to_owned())].into();
+        let text = Report { frameworks_down, ..report(450, None) }.to_text();
+        assert!(text.contains("warning: framework c-0001 'web' did not return"), "{text}");
     }
 
     #[test]

@@ -2,18 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use schema::{
-    Action, AgentRow, Diagnostics, DrainState, DrainStatus, FailedDisk, RemedyTopic, Steps,
-};
+use schema::{Action, AgentRow, Diagnostics, DrainState, DrainStatus, RemedyTopic, Steps};
 
-use super::{NAMED_MAX, fullness, listed, manual, short, volumes};
+use super::{NAMED_MAX, fullness, listed, manual, short, volumes, with_host};
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::{Survey, merged};
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = states(survey);
     findings.extend(disks(&survey.diagnostics));
-    findings.extend(failed_disks(&survey.diagnostics.failed_disks));
+    findings.extend(failed_disks(&survey.diagnostics));
     findings.extend(hung_disks(survey));
     findings.extend(clocks(survey));
     findings.extend(survey.drains.iter().filter_map(|it| drain(survey, it)));
@@ -33,7 +31,7 @@ fn states(survey: &Survey) -> Vec<Finding> {
         let ids = survey.agents.iter().filter(|it| matches(it)).map(|it| it.id.as_str());
         let mut ids: Vec<&str> = ids.filter(|id| !displaced.contains_key(id)).collect();
         let more = ids.split_off(ids.len().min(NAMED_MAX)).len();
-        let names = listed(ids.iter().map(|id| short(id)))?;
+        let names = listed(ids.iter().map(|id| with_host(&survey.diagnostics, id)))?;
         Some((if more > 0 { format!("{names} and {more} more") } else { names }, ids))
     };
     // Without the leader's knowledge, only the step that cannot lose data is advised.
@@ -43,6 +41,9 @@ fn states(survey: &Survey) -> Vec<Finding> {
             .collect()
     };
     let mount = |ids: &[&str]| each(ids, |agent| Action::MountDisk { agent }, "mount the disk of");
+    // Masters of earlier releases do not classify absences.
+    let unclassified = named(|it| !it.connected && it.state != "unregistered")
+        .filter(|_| survey.diagnostics.absences.is_none());
     let found = [
         listed(pairs).map(|names| {
             let message =
@@ -51,7 +52,7 @@ fn states(survey: &Survey) -> Vec<Finding> {
             let steps = survey.steps(RemedyTopic::AbsentAgent, &ids);
             problem(Kind::AgentAbsent, message, steps.unwrap_or_else(|| mount(&ids)))
         }),
-        named(|it| !it.connected && it.state != "unregistered").map(|(names, ids)| {
+        unclassified.map(|(names, ids)| {
             let start = || each(&ids, |agent| Action::StartAgent { agent }, "start agent");
             let steps = survey.steps(RemedyTopic::AbsentAgent, &ids).unwrap_or_else(start);
             problem(Kind::AgentAbsent, format!("agents that are not connected: {names}"), steps)
@@ -82,14 +83,20 @@ fn states(survey: &Survey) -> Vec<Finding> {
 
 fn clocks(survey: &Survey) -> Option<Finding> {
     let all = || survey.remedies(RemedyTopic::AgentClock);
-    let names = listed(all().map(|it| format!("{} is {}", short(&it.subject), it.detail)))?;
+    let names =
+        listed(all().map(|it| {
+            format!("{} is {}", with_host(&survey.diagnostics, &it.subject), it.detail)
+        }))?;
     let message = format!("agents whose clock differs from the leader's: {names}");
     let finding = problem(Kind::AgentClock, message, merged(all().take(1))?);
     Some(Finding { severity: Severity::Warning, ..finding })
 }
 
-fn failed_disks(all: &[FailedDisk]) -> Option<Finding> {
-    let names = all.iter().map(|it| format!("{} {}: {}", short(&it.agent_id), it.path, it.error));
+fn failed_disks(found: &Diagnostics) -> Option<Finding> {
+    let all = &found.failed_disks;
+    let names = all
+        .iter()
+        .map(|it| format!("{} {}: {}", with_host(found, &it.agent_id), it.path, it.error));
     let message = format!("disks that have failed: {}", listed(names)?);
     let steps: Steps = all.iter().take(NAMED_MAX).flat_map(|it| it.steps.clone()).collect();
     Some(problem(Kind::AgentDiskFailed, message, steps))
@@ -97,7 +104,9 @@ fn failed_disks(all: &[FailedDisk]) -> Option<Finding> {
 
 fn hung_disks(survey: &Survey) -> Option<Finding> {
     let all = || survey.remedies(RemedyTopic::HungDisk);
-    let names = listed(all().map(|it| format!("{} {}", short(&it.subject), it.detail)))?;
+    let names = listed(
+        all().map(|it| format!("{} {}", with_host(&survey.diagnostics, &it.subject), it.detail)),
+    )?;
     let message =
         format!("disks that did not complete writes at their agent's last report: {names}");
     Some(problem(Kind::AgentDiskHung, message, merged(all().take(NAMED_MAX))?))
@@ -108,7 +117,7 @@ fn disks(found: &Diagnostics) -> Vec<Finding> {
     for (severity, state) in [(Severity::Problem, "full"), (Severity::Warning, "nearly full")] {
         let names = found.disks.iter().filter_map(|disk| {
             let percent = disk.used_percent.filter(|it| fullness(*it) == Some(severity))?;
-            Some(format!("{} {} ({percent}%)", short(&disk.agent_id), disk.path))
+            Some(format!("{} {} ({percent}%)", with_host(found, &disk.agent_id), disk.path))
         });
         findings.extend(listed(names).map(|names| {
             let message = format!("agents whose disks are {state}: {names}");
@@ -122,14 +131,17 @@ fn disks(found: &Diagnostics) -> Vec<Finding> {
         Finding::new(Severity::Warning, Kind::Unchecked, Subject::Agents, message, manual(advice))
     };
     let unmeasured = found.disks.iter().filter(|disk| disk.used_percent.is_none());
-    let unmeasured = listed(unmeasured.map(|it| format!("{} {}", short(&it.agent_id), it.path)));
+    let unmeasured =
+        listed(unmeasured.map(|it| format!("{} {}", with_host(found, &it.agent_id), it.path)));
     findings.extend(unmeasured.map(|names| {
         unchecked(format!("these disks: {names}"), "check that they are mounted and readable")
     }));
-    findings.extend(listed(found.unreported_agents.iter().map(|id| short(id))).map(|names| {
-        let advice = "upgrade them; if they are current, look for a disk that hangs";
-        unchecked(format!("the disks and certificates of these agents: {names}"), advice)
-    }));
+    findings.extend(listed(found.unreported_agents.iter().map(|id| with_host(found, id))).map(
+        |names| {
+            let advice = "upgrade them; if they are current, look for a disk that hangs";
+            unchecked(format!("the disks and certificates of these agents: {names}"), advice)
+        },
+    ));
     findings
 }
 
@@ -150,7 +162,10 @@ fn drain(survey: &Survey, drain: &DrainStatus) -> Option<Finding> {
         _ => return None,
     };
     let reason = drain.reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
-    let message = format!("the drain of agent {} {state}{reason}", short(&drain.agent_id));
+    let message = format!(
+        "the drain of agent {} {state}{reason}",
+        with_host(&survey.diagnostics, &drain.agent_id)
+    );
     let subject = Subject::Agent(drain.agent_id.clone());
     Some(Finding::new(Severity::Warning, Kind::DrainBlocked, subject, message, steps))
 }

@@ -1,4 +1,4 @@
-//! Reports the frameworks that repeat a refused operation, or hold offers for long.
+//! Reports the frameworks that are down, repeat a refused call, or hold offers for long.
 
 use schema::{FrameworkFault, FrameworkFaultKind};
 
@@ -13,8 +13,13 @@ pub fn finding(fault: &FrameworkFault) -> Finding {
         FrameworkFaultKind::Refused => Kind::OperationRefused,
         FrameworkFaultKind::OffersHeld => Kind::OffersHeld,
         FrameworkFaultKind::ReservationSplit => Kind::ReservationSplit,
+        _ if fault.outage.is_some() => Kind::FrameworkDown,
         _ => Kind::Unchecked,
     };
-    let message = format!("framework {} '{name}': {detail}", short(id));
-    Finding::new(Severity::Warning, kind, Subject::Framework(id.clone()), message, steps.clone())
+    let (subject, message) = if id.is_empty() {
+        (Subject::Masters, format!("scheduler '{name}': {detail}"))
+    } else {
+        (Subject::Framework(id.clone()), format!("framework {} '{name}': {detail}", short(id)))
+    };
+    Finding::new(Severity::Warning, kind, subject, message, steps.clone())
 }

@@ -129,7 +129,7 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
         {
             vec![manual("end the stalls, and the cluster recovers by itself")]
         } else {
-            vec![manual(start), manual(recover).giving_up_data(true)]
+            vec![manual(start), manual(recover).giving_up_data(true).losing(schema::Loss::Writes)]
         };
         let (kind, message) = (Kind::NoLeader, "there is no leader".to_owned());
         return Some(Finding::new(Severity::Problem, kind, Subject::Masters, message, steps));
@@ -141,7 +141,11 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
         let advice = "keep the one that has the agents; stop the other, and add its host again";
         return Some(problem(message, advice));
     }
-    let message = format!("master {} does not follow master {}", other.id, leader.id);
+    let message = if other.id == leader.id {
+        format!("master {} no longer leads, and the others have no new leader yet", other.id)
+    } else {
+        format!("master {} does not follow master {}", other.id, leader.id)
+    };
     let advice = "an election takes under a second: retry, then check the network between them \
          and the master's log";
     Some(problem(message, advice))

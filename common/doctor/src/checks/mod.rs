@@ -9,13 +9,17 @@
 //! - `settings.rs`: settings that differ between masters, or that hosts do not use yet
 //! - `alarms.rs`: the masters' alarms, unfinished restores, and masters that went back in time
 //! - `drills.rs`: failed and overdue drills
+//! - `absences.rs`: agents that do not serve
 //! - `agents.rs`: agents, their disks and their drains
+//! - `hardware.rs`: machines that have less than is reserved
+//! - `returns.rs`: gone agents that have started again
 //! - `volumes.rs`: volumes, their resizes and their moves
 //! - `services.rs`: services and their instances
 //! - `frameworks.rs`: frameworks that are stuck
 //! - `backups.rs`: the backups of instances
 //! - `teams.rs`: the confinement of teams, and quota
 
+mod absences;
 mod agents;
 mod alarms;
 pub(crate) mod backups;
@@ -23,8 +27,10 @@ mod certificates;
 mod drills;
 mod fitness;
 pub(crate) mod frameworks;
+mod hardware;
 mod masters;
 mod progress;
+mod returns;
 mod secrets;
 mod services;
 mod settings;
@@ -51,7 +57,10 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(secrets::all(survey));
     findings.extend(settings::all(survey));
     findings.extend(drills::all(survey));
+    findings.extend(absences::all(survey, now));
     findings.extend(agents::all(survey));
+    findings.extend(survey.diagnostics.shortfalls.iter().map(hardware::shortfall));
+    findings.extend(survey.diagnostics.returned_agents.iter().map(returns::finding));
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));
     findings.extend(survey.diagnostics.frameworks.iter().map(frameworks::finding));
@@ -96,6 +105,12 @@ const fn fullness(percent: u64) -> Option<Severity> {
 /// Returns the id suffix that commands accept.
 fn short(id: &str) -> &str {
     id.rsplit('-').next().unwrap_or(id)
+}
+
+/// Returns an agent's short id, with its host if the leader has sent that.
+fn with_host(found: &schema::Diagnostics, id: &str) -> String {
+    let host = found.hostnames.get(id).map(|it| format!(" ({it})"));
+    format!("{}{}", short(id), host.unwrap_or_default())
 }
 
 /// Joins the first names, if there are any. The rest is not counted, since the input may be cut.

@@ -27,6 +27,11 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         );
         Finding::new(Severity::Problem, Kind::LastCopyTrashed, Subject::Volumes, message, steps)
     }));
+    findings.extend(survey.diagnostics.kept_copies.iter().map(|it| {
+        let message = format!("the trash keeps the old copy {}: {}", it.subject, it.detail);
+        let steps = it.steps.clone();
+        Finding::new(Severity::Warning, Kind::OldCopyKept, Subject::Volumes, message, steps)
+    }));
     findings.extend(duplicates(survey));
     findings
 }

@@ -324,7 +324,8 @@ pub fn apply_imported(declared: &Resources, imported: &[Resource]) -> Result<Res
 }
 
 /// Strips the volume and all dynamic reservations, giving the resource as it was declared.
-fn declared_form(resource: &Resource) -> Resource {
+#[must_use]
+pub fn declared_form(resource: &Resource) -> Resource {
     let mut stripped = resource.to_plain_disk();
     if !resource.is_persistent_volume() {
         stripped.disk.clone_from(&resource.disk);

@@ -1,16 +1,22 @@
 //! Agents, their reconciliation with the masters' state, and their tasks.
 //!
+//! - `absence.rs`: the reason that an agent does not serve
 //! - `restore.rs`: what waits after a restore of the masters
 //! - `tokens.rs`: join tokens
+//! - `with_absence.rs`: the key `absence` of agents and volumes
 
+mod absence;
 mod restore;
 mod tokens;
+mod with_absence;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::absence::*;
 pub use self::restore::*;
 pub use self::tokens::*;
+pub use self::with_absence::*;
 use crate::outcome::CheckFailure;
 use crate::resource::Resource;
 

@@ -11,10 +11,11 @@ mod reference_tests;
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use utoipa::{PartialSchema as _, ToSchema as _};
 
 use self::operation::{Builder, JSON, reference};
-use crate::ErrorReason;
 use crate::routes::Route;
+use crate::{Absence, ErrorReason};
 
 const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a Mesos master. Each \
     also works with the prefix `/master`, and each GET route accepts HEAD. A follower answers 307 \
@@ -34,6 +35,7 @@ pub fn document() -> Value {
     }
     tags.dedup();
     schemas.entry("ErrorBody".to_owned()).or_default()["properties"]["reason"] = reason();
+    add_absence(&mut schemas);
     // Java would make a closed `Empty` a map and always send it, marking each resource as shared.
     if let Some(Value::Object(empty)) = schemas.get_mut("Empty") {
         empty.remove("additionalProperties");
@@ -92,6 +94,18 @@ fn reason() -> Value {
     let known: Vec<&str> = ErrorReason::ALL.iter().map(|(it, _)| it.as_str()).collect();
     let description = format!("The stable cause. New versions add to these: {}.", known.join(", "));
     json!({"type": "string", "description": description})
+}
+
+/// Describes the key of `WithAbsence`. Generated clients keep the names of their types.
+fn add_absence(schemas: &mut BTreeMap<String, Value>) {
+    let mut parts = vec![("Absence".to_owned(), Absence::schema())];
+    Absence::schemas(&mut parts);
+    schemas.extend(parts.into_iter().map(|(name, schema)| (name, json!(schema))));
+    for name in ["Agent", "Volume"] {
+        let mut schema = flatten(&schemas[name], schemas);
+        schema["properties"]["absence"] = reference("Absence");
+        schemas.insert(name.to_owned(), schema);
+    }
 }
 
 /// States that an object may get further keys. Otherwise generated Java code fails on a key of a

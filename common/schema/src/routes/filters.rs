@@ -4,9 +4,11 @@
 pub const LABEL: &str = "label";
 /// Selects the agents that were marked gone instead of the others.
 pub const GONE: &str = "gone";
+/// Selects the volumes that have no usable copy on another agent.
+pub const ONLY_COPY: &str = "only_copy";
 /// The filters whose value is `true` or `false`.
 pub const BOOLEAN: &[&str] =
-    &["connected", "confirmed", "unavailable", "protected", "shared", GONE];
+    &["connected", "confirmed", "unavailable", "protected", "shared", GONE, ONLY_COPY];
 
 /// The filters of `/api/v1/agents`.
 pub const AGENTS: &[&str] = &[
@@ -53,6 +55,7 @@ pub const VOLUMES: &[&str] = &[
     "reservation_id",
     "volume",
     LABEL,
+    ONLY_COPY,
 ];
 /// The filters of `/api/v1/operations`.
 pub const OPERATIONS: &[&str] =

@@ -150,6 +150,9 @@ routes! {
         /// Bind an agent to a principal
         SetAgentPrincipal: POST "/api/v1/agents/{agent_id}/principal", ReadWrite, Leader,
             set_agent_principal(id: &str, body: AgentPrincipal) -> Empty | DryRun.versioned();
+        /// Take back an agent that was marked gone
+        AdoptAgent: POST "/api/v1/agents/{agent_id}/adopt", ReadWrite, Leader,
+            adopt_agent(id: &str) -> Empty | DryRun;
         /// Kill a task
         KillTask: POST "/api/v1/tasks/kill", ReadWrite, Leader,
             kill_task(body: KillTask) -> Empty | DryRun.errors(&[404]);

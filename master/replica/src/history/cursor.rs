@@ -7,7 +7,6 @@ use resources::types::id::LogIndex;
 use thiserror::Error;
 
 use crate::state::State;
-use crate::state::command::level;
 
 /// Identifies the last applied entry. Indexes, terms and even the incarnation repeat when all
 /// masters go back to copies of their disks, but the times that leaders put on entries do not.
@@ -18,6 +17,10 @@ impl Fingerprint {
     /// Uses only the state, so that a master that starts from a snapshot agrees with the others.
     /// Clients store the result: the inputs and the hash (FNV-1a) must not change.
     pub(super) fn of(state: &State) -> Option<Self> {
+        // Programs may parse the released form, so it stays for as long as it is unambiguous.
+        if !state.reuses_indexes() {
+            return None;
+        }
         let words = [
             state.clock().as_nanos(),
             state.leader().map_or(0, |leader| leader.elected_at.as_nanos()),
@@ -26,7 +29,7 @@ impl Fingerprint {
         ];
         let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         let hash = words.into_iter().flat_map(u64::to_le_bytes).fold(0x811c_9dc5, mix);
-        (state.level() >= level::CURSOR_FINGERPRINTS).then_some(Self(hash))
+        Some(Self(hash))
     }
 
     fn parse(text: &str) -> Result<Self, InvalidCursor> {
@@ -43,7 +46,7 @@ pub struct EventCursor {
     pub index: LogIndex,
     /// Number of the event within the entry, starting at 1.
     pub number: u32,
-    /// Absent below [`level::CURSOR_FINGERPRINTS`], and if a client gives only a position.
+    /// Absent until the first restore, and if a client gives only a position.
     pub(super) fingerprint: Option<Fingerprint>,
 }
 
@@ -79,7 +82,7 @@ impl fmt::Display for EventCursor {
 
 /// A string that is not a valid cursor.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("expected a log index, or an event cursor such as 57-3-h5c1e09af")]
+#[error("expected a log index, or an event cursor such as 57-3")]
 pub struct InvalidCursor;
 
 impl FromStr for EventCursor {

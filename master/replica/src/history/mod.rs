@@ -110,7 +110,9 @@ impl History {
         self.fingerprints.push_back((index, fingerprint));
         // Masters that went back to copies of their disks open a restore in the same incarnation.
         if self.incarnation != state.incarnation() || state.is_restore_unfinished() {
-            (self.incarnation, self.restored_at) = (state.incarnation(), Some(index));
+            self.incarnation = state.incarnation();
+            // Without fingerprints, clients have no other cursors than plain ones.
+            self.restored_at = fingerprint.map(|_| index);
         }
         let previous = EventCursor::plain(LogIndex(index.0.saturating_sub(1)));
         let mut oldest = self.oldest_cursor.unwrap_or(previous);
@@ -139,12 +141,10 @@ impl History {
         let oldest = self.oldest_cursor.unwrap_or(EventCursor::plain(applied));
         if resolved < oldest || cursor.index > applied {
             Err(CursorRefusal::Outside(oldest.index, applied))
-        } else if cursor == resolved {
-            Ok(resolved)
         } else if cursor.fingerprint.is_some() {
-            Err(CursorRefusal::OtherHistory)
+            (cursor == resolved).then_some(resolved).ok_or(CursorRefusal::OtherHistory)
         } else if self.restored_at.is_some_and(|index| index >= oldest.index) {
-            // This history never issued the cursor, and the length of the lost log is unknown.
+            // The length of the lost log is unknown, and after a rollback so is its start.
             Err(CursorRefusal::Ambiguous)
         } else {
             Ok(resolved)

@@ -98,36 +98,43 @@ fn resolve(replica: &Replica, cursor: &str) -> Result<String, CursorRefusal> {
     replica.history().resolve(cursor.parse().unwrap(), LogIndex(9)).map(|it| it.to_string())
 }
 
+fn restore(replica: &Replica) -> Replica {
+    Replica::from_chunks(Replica::chunks(&replica.restored().snapshot())).unwrap()
+}
+
 #[test]
 fn rollback_refuses_only_the_cursors_of_lost_entries() {
-    let mut original = Replica::default();
-    let shared = apply(&mut original, 1, 10, RAISE);
+    let mut first = Replica::default();
+    apply(&mut first, 1, 5, RAISE);
+    let mut original = restore(&first);
+    let shared = apply(&mut original, 2, 10, RESTORE);
     let mut copy = Replica::from_chunks(Replica::chunks(&original.snapshot())).unwrap();
-    let lost = apply(&mut original, 2, 20, NO_CHANGE);
-    let current = apply(&mut copy, 2, 21, NO_CHANGE);
+    let lost = apply(&mut original, 3, 20, NO_CHANGE);
+    let current = apply(&mut copy, 3, 21, NO_CHANGE);
     assert_eq!(resolve(&copy, &lost), Err(CursorRefusal::OtherHistory));
     assert_eq!(resolve(&copy, &shared).unwrap(), shared);
     assert_eq!(resolve(&copy, &current).unwrap(), current);
 }
 
 #[test]
-fn plain_cursors_work_until_a_restore() {
-    let mut replica = Replica::default();
-    assert_eq!(apply(&mut replica, 1, 10, NO_CHANGE), "1", "earlier masters can parse it");
-    let raised = apply(&mut replica, 2, 20, RAISE);
-    assert_eq!(resolve(&replica, "1").unwrap(), "1");
-    assert_eq!(resolve(&replica, "2").unwrap(), raised);
-    let restored = apply(&mut replica, 3, 30, RESTORE);
-    assert_eq!(resolve(&replica, "3"), Err(CursorRefusal::Ambiguous));
-    assert_eq!(resolve(&replica, &restored).unwrap(), restored);
-    assert_eq!(resolve(&replica, "0").unwrap(), "0");
+fn cursors_are_plain_until_a_restore() {
+    // A rollback starts no incarnation.
+    for kind in [RESTORE, NO_CHANGE] {
+        let mut original = Replica::default();
+        assert_eq!(apply(&mut original, 1, 10, RAISE), "1");
+        assert_eq!(resolve(&original, "1").unwrap(), "1");
+        let mut copy = restore(&original);
+        let lost = apply(&mut original, 2, 20, NO_CHANGE);
+        let current = apply(&mut copy, 2, 30, kind);
+        assert_eq!(resolve(&copy, &lost), Err(CursorRefusal::Ambiguous));
+        assert_eq!(resolve(&copy, &current).unwrap(), current);
+    }
 }
 
 #[test]
-fn restore_within_one_incarnation_refuses_plain_cursors() {
-    let mut original = Replica::default();
-    apply(&mut original, 1, 10, RAISE);
-    let mut copy = Replica::from_chunks(Replica::chunks(&original.restored().snapshot())).unwrap();
-    apply(&mut copy, 2, 20, NO_CHANGE);
-    assert_eq!(resolve(&copy, "2"), Err(CursorRefusal::Ambiguous));
+fn restore_at_an_earlier_level_keeps_plain_cursors() {
+    let mut replica = restore(&Replica::default());
+    assert_eq!(apply(&mut replica, 1, 10, RESTORE), "1", "earlier masters can parse it");
+    assert_eq!(apply(&mut replica, 2, 20, RAISE), "2");
+    assert_eq!(resolve(&replica, "2").unwrap(), "2");
 }

@@ -1,5 +1,6 @@
 //! The steps that several kinds of findings share, and that need no trial.
 
+use master_core::state::{Agent, State};
 use resources::types::id::AgentId;
 use schema::{Action, Step};
 
@@ -8,6 +9,35 @@ pub fn start_agent(id: &impl ToString) -> Step {
     let agent = id.to_string();
     let text = format!("bring back agent {agent}");
     Action::StartAgent { agent }.step(text)
+}
+
+/// Returns the step that ends an agent's absence: the end of its maintenance, or else its start.
+#[must_use]
+pub fn bring_back(state: &State, id: &AgentId) -> Step {
+    let mut step = start_agent(id);
+    let Some(agent) = state.agent(id) else { return step };
+    let host = &agent.info.hostname;
+    let Some(down) = state.machine_down(&agent.info) else {
+        step.text = format!("{} on {host}", step.text);
+        return step;
+    };
+    let parts = down.hostname().map(str::to_owned).into_iter();
+    let machine = Vec::from_iter(parts.chain(down.ip().map(|it| it.to_string()))).join("@");
+    Action::StopMaintenance { machine }.step(format!("end the maintenance of {host}"))
+}
+
+/// Returns the step that takes the place of all that give up data, while an agent or its disk is
+/// expected back.
+#[must_use]
+pub fn await_agent(state: &State, agent: &Agent) -> Step {
+    let host = &agent.info.hostname;
+    if agent.activation.drain().is_some() || state.machine_down(&agent.info).is_some() {
+        return Action::Manual.step(format!(
+            "{host} is out of service on purpose; if it will not return, see \"A planned absence \
+             that does not end\" in docs/operate/absences.md"
+        ));
+    }
+    Action::Wait.step(format!("wait: {host} or its disk has only been away briefly"))
 }
 
 /// Returns the step that precedes all others after a restore of the masters.

@@ -3,7 +3,8 @@
 //!
 //! Each command is first applied to a copy of the state, so the advice follows the state machine's
 //! rules without repeating them. A step that gives up a copy also needs a source for the data and
-//! room for it. It names its agent and backup, and the leader runs it only while it is advised.
+//! room for it, and waits until the copy counts as lost. It names its agent and backup, and the
+//! leader runs it only while it is advised.
 //!
 //! - `rescue.rs`: the ways to start an instance without its volumes
 //! - `manual.rs`: the steps that need no trial
@@ -20,12 +21,12 @@ use master_core::state::command::{Command, CommandKind, Rejection, SourceAddr};
 use master_core::state::reservations::copies::CopyState;
 use master_core::state::restore::StartHold;
 use master_core::state::services::cycle::StartReason;
-use master_core::state::{Moment, Response, State};
+use master_core::state::{Agent, Moment, Response, State};
 use resources::types::id::{AgentId, LogIndex};
 use schema::{Action, ServiceStatus, Step, Steps};
 
 use self::manual::{
-    follow_restore, mount_disk, mount_work_dir, remount_disk, repair_disk, start_agent,
+    bring_back, follow_restore, mount_disk, mount_work_dir, remount_disk, repair_disk,
 };
 use super::instance::Context;
 use super::reason::{AgentFault, Reason, StepProgress};
@@ -41,6 +42,8 @@ pub struct Adviser<'a> {
     pub context: &'a Context<'a>,
     /// The agents that cannot work on a job.
     pub unusable: &'a BTreeMap<AgentId, Unusable>,
+    /// Returns whether an agent, or a disk that it lacks, is still expected back.
+    pub awaits: &'a dyn Fn(&Agent) -> bool,
     /// The last log entry of the state.
     pub applied: LogIndex,
 }
@@ -137,10 +140,10 @@ impl Adviser<'_> {
             Reason::Member(step, progress) => self.member_steps(index, *step, progress),
             _ if index >= service.desired() => Vec::new(),
             Reason::Agent(id, Disconnected) | Reason::MayStillRun(id) => {
-                or_rescue(Some(start_agent(id)))
+                or_rescue(Some(bring_back(state, id)))
             }
             Reason::InUse(id) if !(self.context.is_connected)(id) => {
-                [start_agent(id)].into_iter().chain(self.confirm_stop(index, id)).collect()
+                [bring_back(state, id)].into_iter().chain(self.confirm_stop(index, id)).collect()
             }
             Reason::Displaced(id, _) => or_rescue(Some(mount_work_dir(id))),
             Reason::Copy(id, _, CopyState::Lost) => or_rescue(Some(mount_disk(id))),
@@ -175,7 +178,7 @@ impl Adviser<'_> {
             // The others end by themselves, have a remedy of another topic, or concern no data.
             _ => Vec::new(),
         };
-        steps.extend(self.undo_replacement(index));
+        steps.extend(self.undo_replacement(index).filter(|_| self.awaited(index).is_none()));
         steps
     }
 

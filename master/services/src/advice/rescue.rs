@@ -19,9 +19,9 @@ use master_core::state::services::holdings::Site;
 use master_core::state::{Agent, State};
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
-use schema::{Action, Step};
+use schema::{Action, Loss, Step};
 
-use super::manual::{follow_restore, start_agent};
+use super::manual::{await_agent, bring_back, follow_restore};
 use super::{Adviser, explained, prevented};
 use crate::instance::Context;
 use crate::memory::History;
@@ -44,6 +44,11 @@ impl Adviser<'_> {
         self.context.service.home(self.context.state, self.context.holdings, index).site()
     }
 
+    /// Returns the agent of an instance, if it or a disk that it lacks is still expected back.
+    pub(super) fn awaited(&self, index: u32) -> Option<&Agent> {
+        self.context.state.agent(&self.home(index)?.agent_id).filter(|it| (self.awaits)(it))
+    }
+
     /// Returns whether an instance gets its data from the others.
     fn is_member(&self, index: u32) -> bool {
         let service = self.context.service;
@@ -57,11 +62,14 @@ impl Adviser<'_> {
         if self.context.state.is_restore_open() {
             return vec![follow_restore()];
         }
+        if let Some(agent) = self.awaited(index) {
+            return vec![await_agent(self.context.state, agent)];
+        }
         if self.is_member(index) {
             return self.rescue_member(index);
         }
         let backup = self.start_on_backup(index).map(|(step, _)| step);
-        let empty = (!is_delayed(backup.as_ref())).then(|| self.replace(index));
+        let empty = backup.is_none().then(|| self.replace(index));
         let earlier = self.replaced_copy(index).or_else(|| self.trashed_copy(index));
         [earlier, backup, empty].into_iter().flatten().collect()
     }
@@ -70,7 +78,8 @@ impl Adviser<'_> {
     fn rescue_member(&self, index: u32) -> Vec<Step> {
         let Some(risk) = self.missing_source(index) else { return vec![self.replace(index)] };
         let (service, name) = (self.context.service, self.context.service.name().to_owned());
-        if self.context.roster().members.keys().any(|it| *it != index && self.has_data(*it)) {
+        let may_have_data = |other: u32| self.has_data(other) || self.awaited(other).is_some();
+        if self.context.roster().members.keys().any(|it| *it != index && may_have_data(*it)) {
             return vec![Action::Manual.step(format!(
                 "wait for the missing members, and switch none off: {risk}; if they are lost for \
                  good, see \"Most members are lost\" in docs/services/members.md"
@@ -86,7 +95,7 @@ impl Adviser<'_> {
     /// Returns whether an instance has data on an agent that is not lost.
     fn has_data(&self, index: u32) -> bool {
         let Context { state, service, .. } = *self.context;
-        let is_here = |agent: &Agent| !self.context.is_lost(&agent.id);
+        let is_here = |agent: &Agent| !self.context.is_absent(&agent.id);
         if service.data_state(index) == DataState::Empty && service.definition.has_check() {
             return state.copy_to_return_to(service, index).is_some_and(|(_, it)| is_here(it));
         }
@@ -192,10 +201,10 @@ impl Adviser<'_> {
         if let Some(reason) = self.second_copy(index).or_else(|| self.missing_room(index)) {
             return prevented(&step, &reason);
         }
-        step.text += if force { ", once you are sure that it no longer runs" } else { "" };
         step.text += if self.is_member(index) { "; it copies the other members' data" } else { "" };
         let step =
             step.giving_up_data(has_volumes).guarded(home.map(|it| it.agent_id.as_str()), None);
+        let step = if self.is_member(index) { step.losing(Loss::Nothing) } else { step };
         explained(self.try_replace(index), step)
     }
 
@@ -206,10 +215,14 @@ impl Adviser<'_> {
         let Context { state, service, holdings, .. } = *self.context;
         let site = service.sites(holdings, index).into_iter().find(|site| site.agent_id == *id)?;
         service.abandonment(site).filter(|left| !left.is_forced && !state.is_restore_open())?;
+        if let Some(agent) = state.agent(id).filter(|it| (self.awaits)(it)) {
+            return Some(await_agent(state, agent));
+        }
         let instance = self.name(index);
         let text = format!("confirm that {instance} no longer runs on {id}");
         let step = Action::Replace { instance, force: true }.step(text);
         let step = step.giving_up_data(!service.target(index).1.volumes.is_empty());
+        let step = if self.is_member(index) { step.losing(Loss::Nothing) } else { step };
         self.try_replace(index).is_none().then(|| step.guarded(Some(id.as_str()), None))
     }
 
@@ -245,13 +258,14 @@ impl Adviser<'_> {
         &self,
         index: u32,
         tried: Result<State, Rejection>,
-        step: Step,
+        mut step: Step,
     ) -> (Step, Option<Arc<Backup>>) {
         // The newest of a group selects the others. A member that was lost earlier has an old one.
         let jobs = tried.iter().flat_map(State::running_jobs);
         let started = jobs.filter(|job| self.context.state.find_job(job.id).is_none());
-        let backups = started.filter_map(|job| job.backup.clone());
-        let backup = backups.max_by_key(|it| (it.snapshot.captured_at_ms, it.id));
+        let backups = Vec::from_iter(started.filter_map(|job| job.backup.clone()));
+        step.loses_since = backups.iter().map(|it| it.snapshot.captured_at_ms / 1_000).min();
+        let backup = backups.into_iter().max_by_key(|it| (it.snapshot.captured_at_ms, it.id));
         let agent = self.home(index).map(|site| site.agent_id.as_str());
         (explained(tried.err(), step.guarded(agent, backup.as_ref().map(|it| it.id.0))), backup)
     }
@@ -277,7 +291,11 @@ impl Adviser<'_> {
             }
             Some(_) | None => (tried, Action::Recover { instance }),
         };
-        Some(self.with_backup(index, tried, action.step(text)))
+        let mut step = action.step(text);
+        // A connected agent stops the instance itself.
+        step.needs_machine_off &=
+            self.home(index).is_some_and(|it| !(self.context.is_connected)(&it.agent_id));
+        Some(self.with_backup(index, tried, step))
     }
 
     /// Returns the choices of an instance whose only known copy is one that it had moved away from.
@@ -324,12 +342,16 @@ impl Adviser<'_> {
     pub(super) fn unblock_switch(&self, index: u32) -> Option<[Step; 2]> {
         let job = self.context.state.restore_of(self.context.service, index)?;
         let id = &self.home(index).filter(|_| job.kind != JobKind::Recover)?.agent_id;
+        let first = bring_back(self.context.state, id);
         let text = format!(
             "the job waits for that agent: cancel it with `holdfast backup cancel {}`, or if the \
              machine is lost for good, run `holdfast agent gone {id}`",
             job.id
         );
-        self.context.is_lost(id).then(|| [start_agent(id), Action::Manual.step(text)])
+        let wait = self.awaited(index).map(|it| await_agent(self.context.state, it));
+        self.context
+            .is_absent(id)
+            .then(|| [first, wait.unwrap_or_else(|| Action::Manual.step(text))])
     }
 
     /// Names a copy that a move or restore has left. Only an operator can tell what it is worth.

@@ -67,6 +67,9 @@ fn backups_are_advised_only_when_no_member_has_data() {
     world.disconnected.extend([agent(0), agent(1)]);
     assert_eq!(world.advised(), [""; 0]);
     world.disconnected.insert(agent(2));
+    world.awaited.push(agent(2));
+    assert_eq!(world.advised(), [""; 0], "the last member may only be restarting");
+    world.awaited.clear();
     assert_eq!(
         world.advised(),
         [format!("holdfast service recover db --backup {round} --lost c-S0")]
@@ -213,4 +216,24 @@ fn a_copy_that_is_back_from_the_trash_outlasts_the_loss_of_its_successor() {
     (0..2).for_each(|_| world.complete_jobs());
     assert_eq!(world.reserved(0), "data/cpus:1 data/db-0-data:64 data/ports:1");
     assert_eq!(world.status()["state"], "ready");
+}
+
+#[test]
+fn a_step_waits_for_the_loss_and_states_its_cost() {
+    let mut backed_up = deployed(&json!({}), &json!({}));
+    backed_up.back_up();
+    for (mut world, loss) in [
+        (database(5, &json!({})), schema::Loss::Nothing),
+        (backed_up, schema::Loss::Writes),
+        (deployed(&json!({}), &json!({})), schema::Loss::Everything),
+    ] {
+        world.disconnected.insert(agent(0));
+        world.awaited.push(agent(0));
+        assert_eq!(world.advised(), [""; 0], "{loss}");
+        world.awaited.clear();
+        let steps = world.advise(|it| it.rescue(0));
+        let [step] = &steps[..] else { panic!("{loss}: {steps:?}") };
+        assert!(step.gives_up_data && step.needs_machine_off, "{step:?}");
+        assert_eq!((step.loses, step.loses_since.is_some()), (loss, loss == schema::Loss::Writes));
+    }
 }

@@ -294,7 +294,7 @@ fn the_grace_doubles_after_each_start_that_the_health_check_ended() {
 #[test]
 fn the_readiness_of_an_unreachable_instance_is_kept_for_its_return() {
     let mut world = running(&serial());
-    world.apply(CommandKind::MarkAway { agents: vec![(agent(0), world.now)] });
+    world.apply(CommandKind::MarkAway { agents: vec![(agent(0), world.now)], since: Vec::new() });
     let Presence::Away(expected) = world.state.agent(&agent(0)).unwrap().presence else {
         panic!("the agent is not away")
     };

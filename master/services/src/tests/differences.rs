@@ -61,7 +61,8 @@ fn disturb(world: &mut World, kind: u8, index: u32) {
         10 => _ = world.disconnected.insert(agent_id),
         11 => _ = world.confirmations.insert(agent_id, Confirmation::Awaited),
         12 => _ = world.try_apply(CommandKind::Deactivate { agent_id }),
-        13 => world.apply(CommandKind::MarkAway { agents: vec![(agent_id, deadline)] }),
+        13 => world
+            .apply(CommandKind::MarkAway { agents: vec![(agent_id, deadline)], since: Vec::new() }),
         14 => {
             let service = world.state.service("db").unwrap();
             let Some(task) = world.state.live_task(service, index).cloned() else { return };

@@ -492,3 +492,27 @@ fn recovery_leaves_a_failed_disk_and_avoids_others() {
     world.complete_jobs();
     assert_eq!(world.copies(), "c-S0/db-0-data? c-S2/db-0-data*");
 }
+
+#[test]
+fn an_adopted_copy_is_used_only_if_its_instance_has_not_continued_elsewhere() {
+    let cases: [fn(&mut World); 3] =
+        [|_| (), |it| _ = it.start_job(RECOVER).unwrap(), |it| it.replace("db-0", false).unwrap()];
+    for (meanwhile, is_current) in cases.into_iter().zip([true, false, false]) {
+        let mut world = current();
+        let disk = world.state.clone();
+        world.apply(CommandKind::MarkGone { agent_id: agent(0) });
+        world.settle();
+        meanwhile(&mut world);
+        world.complete_jobs();
+        world.apply(CommandKind::AdoptGone { agent_id: agent(0) });
+        world.register(&disk, 0, false);
+        world.settle();
+        if !is_current {
+            let copies = world.copies();
+            assert!(copies.starts_with("c-S0/db-0-data? ") && copies.ends_with('*'), "{copies}");
+            world.start_job(KEEP_RETURNED).unwrap();
+            world.complete_jobs();
+        }
+        assert!(world.copies().starts_with("c-S0/db-0-data*"), "{}", world.copies());
+    }
+}

@@ -12,12 +12,12 @@ use schema::{Action, Remedy, RemedyTopic, Step};
 use super::{Adviser, REMEDIES_MAX};
 use crate::auth::Action::ManageServers;
 use crate::leader::View;
-use crate::services::advice::manual::{follow_restore, mount_disk};
+use crate::services::advice::manual::{await_agent, follow_restore, mount_disk};
 use crate::services::reason::Reason;
 use crate::state::command::CommandKind;
 use crate::state::command::backup::JobAction;
 use crate::state::reservations::copies::CopyState;
-use crate::state::reservations::safeguards::{SafeguardAction, volume_name};
+use crate::state::reservations::safeguards::{Safeguard, SafeguardAction, volume_name};
 use crate::state::services::Service;
 use crate::state::services::holdings::{Part, owner};
 use crate::state::{Agent, State};
@@ -42,7 +42,7 @@ pub(crate) fn all(adviser: &Adviser<'_>, ambiguous: &[String]) -> Vec<Remedy> {
     if !state.is_restore_open() {
         all.extend(ambiguous.iter().take(REMEDIES_MAX).filter_map(|it| duplicate(adviser, it)));
     } else if viewer.may(ManageServers, None) {
-        let report = crate::restore_report::report(state);
+        let report = crate::restore_report::report(adviser.view);
         let doubts = report.volumes.into_iter().filter_map(|volume| {
             let (doubt, first) = (volume.doubt?, volume.copies.first()?);
             let detail = volume.copies.iter().fold(doubt.reason().to_owned(), |text, it| {
@@ -59,38 +59,13 @@ pub(crate) fn all(adviser: &Adviser<'_>, ambiguous: &[String]) -> Vec<Remedy> {
     all
 }
 
-/// Returns the steps for the volumes of which only a copy from before a move is left.
-pub(crate) fn last(adviser: &Adviser<'_>) -> Vec<Remedy> {
-    let state = &*adviser.view.state;
-    // During a restore the trash destroys nothing, and the current copy is not known yet.
-    let agents = state.agents().filter(|_| !state.is_restore_open());
-    let trash = agents.flat_map(|agent| agent.trash().map(move |entry| (agent, entry)));
-    let remedies = trash.filter_map(|(agent, (name, until))| {
-        let copy = agent.total.find_volume(&name.0, &name.1)?;
-        // An instance has findings of its own, and its peers or backups may have newer data.
-        let has_service = owner(copy).is_some_and(|it| state.service(it.service).is_some());
-        if has_service || !adviser.viewer.can_view(copy) || !state.is_last_copy(agent, name) {
-            return None;
-        }
-        let [agent, role, volume] = names((agent, copy));
-        let subject = format!("{agent}/{role}/{volume}");
-        let restore = Action::RestoreVolume { agent, role, volume }.step("keep it");
-        let destroy = Action::Manual.step(format!("run `holdfast volume destroy {subject}`"));
-        let steps = vec![restore, destroy.giving_up_data(true)];
-        let minutes = until.since(adviser.view.now).as_secs() / 60;
-        let detail = format!("the trash destroys it in {} h {} min", minutes / 60, minutes % 60);
-        Some(Remedy::new(RemedyTopic::Other, subject, steps).because(detail))
-    });
-    remedies.take(REMEDIES_MAX).collect()
-}
-
 fn ago(unix_seconds: u64) -> String {
     let time = Timestamp::default() + Duration::from_secs(unix_seconds);
     format!("{} s ago", crate::diagnostics::age(time).as_secs())
 }
 
 /// Returns the agent, role and id.
-fn names((agent, volume): Located<'_>) -> [String; 3] {
+pub(super) fn names((agent, volume): Located<'_>) -> [String; 3] {
     let name = volume_name(volume).map(|(role, id)| (role.to_string(), id.to_string()));
     let (role, id) = name.unwrap_or_default();
     [agent.id.to_string(), role, id]
@@ -130,10 +105,16 @@ fn lost_volume(adviser: &Adviser<'_>, copy: Located<'_>) -> Remedy {
     let mut steps = vec![mount_disk(&agent.id)];
     if state.is_restore_open() {
         steps.push(follow_restore());
+    } else if adviser.view.awaits(agent) {
+        steps.push(await_agent(state, agent));
     } else if let Some((service, index)) = user {
         if crate::diagnostics::is_visible(&adviser.viewer, service) {
             steps.extend(adviser.on(service, |it| it.rescue(index)));
         }
+    } else if matches!(agent.safeguard(volume), Some(Safeguard::Protected)) {
+        let [agent, role, volume] = names(copy);
+        let text = format!("allow the removal of volume {volume}, if its disk is lost");
+        steps.push(Action::UnprotectVolume { agent, role, volume }.step(text));
     } else {
         let rejection = adviser.rejection(CommandKind::Operate {
             agent_id: agent.id.clone(),
@@ -238,6 +219,12 @@ pub(crate) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -
     }
     let old = view.state.superseded_volumes(&service.definition.role, service.name(), index);
     let Some((_, last, _)) = old.last() else { return Vec::new() };
+    // Either choice gives up a copy, and nobody can compare them while one is out of reach.
+    let mut holders = view.state.agents_of_instance(service.name(), index);
+    if let Some(agent) = holders.find(|it| view.awaits(it)) {
+        let mount = view.is_connected(&agent.id).then(|| mount_disk(&agent.id));
+        return mount.into_iter().chain([await_agent(&view.state, agent)]).collect();
+    }
     let unmounted = old.iter().find_map(|(_, agent, volume)| {
         (!agent.is_available(&volume_name(volume)?)).then_some(*agent)
     });

@@ -2,7 +2,7 @@
 
 use schema::{Action, Step};
 
-use super::{Adviser, copies, instances};
+use super::{Adviser, absences, copies, instances};
 use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
@@ -48,7 +48,7 @@ pub(crate) async fn check_advised(
 
 /// Returns the current steps that ask for a command, or `None` if no step ever does.
 fn matching_steps(adviser: &Adviser<'_>, kind: &CommandKind) -> Option<Vec<Step>> {
-    let (view, state) = (adviser.view, &adviser.view.state);
+    let state = &adviser.view.state;
     let of_service = |name: &str| {
         let own = adviser.affected.iter().filter(|it| it.service.name() == name);
         let mut steps = Vec::from_iter(own.flat_map(|it| instances::steps(adviser, it)));
@@ -58,8 +58,8 @@ fn matching_steps(adviser: &Adviser<'_>, kind: &CommandKind) -> Option<Vec<Step>
     let mut steps;
     match kind {
         CommandKind::MarkGone { agent_id } => {
-            let agent = state.agent(agent_id).filter(|_| !view.is_connected(agent_id));
-            steps = agent.map(|it| instances::absent(adviser, it)).unwrap_or_default();
+            steps =
+                state.agent(agent_id).map(|it| absences::steps(adviser, it)).unwrap_or_default();
             steps.retain(|it| matches!(it.action, Action::MarkGone { .. }));
             steps.iter_mut().for_each(|it| it.agent = Some(agent_id.to_string()));
         }

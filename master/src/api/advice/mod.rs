@@ -1,13 +1,17 @@
 //! Gives the adviser of `master_services::advice` the leader's view, and adds the steps for agents
 //! and copies.
 //!
-//! - `instances.rs`: instances that cannot start, and their agents
+//! - `instances.rs`: instances that cannot start, and their agents' disks
+//! - `absences.rs`: agents that do not serve
 //! - `copies.rs`: lost, superseded, duplicate and doubtful copies of volumes
+//! - `trash.rs`: old copies that the trash keeps because the current one cannot be used
 //! - `guard.rs`: refuses an advised command that is run late or twice
 
+pub(crate) mod absences;
 pub(super) mod copies;
 pub(super) mod guard;
 pub(super) mod instances;
+pub(super) mod trash;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,19 +30,19 @@ use crate::services::instance::Context;
 use crate::services::memory::Memory;
 use crate::services::reason::{AgentFault, Reason};
 use crate::services::status::reasons;
-use crate::state::Moment;
 use crate::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
 use crate::state::command::{CommandKind, Rejection};
 use crate::state::services::holdings::Holdings;
 use crate::state::services::{Lifecycle, Service};
+use crate::state::{Agent, Moment};
 
 /// Maximum number of remedies of one topic. The trial of a recovery visits every agent.
 pub(super) const REMEDIES_MAX: usize = 20;
 
-/// The time after an election in which an agent that has not registered is not taken for lost.
+/// The time after an election in which an agent that has not registered is not reported.
 const RECONNECT_TIME: Duration = Duration::from_secs(30);
 
-pub(super) fn is_new_leader(view: &View) -> bool {
+fn is_new_leader(view: &View) -> bool {
     let election = view.leader().filter(|it| it.term == view.term);
     election.is_none_or(|it| age(it.elected_at) < RECONNECT_TIME)
 }
@@ -102,8 +106,9 @@ impl<'a> Adviser<'a> {
     /// Asks the adviser of a service.
     pub(crate) fn on<T>(&self, service: &Service, ask: impl FnOnce(advice::Adviser<'_>) -> T) -> T {
         let (unusable, applied) = (&self.unusable, self.view.applied);
+        let awaits = &|agent: &Agent| self.view.awaits(agent);
         with_context(self.app, self.view, service, |context, _| {
-            ask(advice::Adviser { context, unusable, applied })
+            ask(advice::Adviser { context, unusable, awaits, applied })
         })
     }
 

@@ -158,6 +158,7 @@ fn of_wait(adviser: &Adviser<'_>, wait: JobWait) -> Option<Remedy> {
         WaitCause::Unhealthy { instance: task } => {
             Some(Action::TaskLogs { task }.step("see why the instance is not healthy"))
         }
+        WaitCause::FrameworkDown => Some(Action::Manual.step("start the framework's scheduler")),
         WaitCause::NoTarget => Some(Action::Manual.step("add an agent, or make room on one")),
         WaitCause::Retrying | WaitCause::ScanFailed => {
             Some(Action::Manual.step("remove the cause, after which it continues"))

@@ -8,13 +8,16 @@ use resources::resource::Resource;
 use resources::types::id::{AgentId, LogIndex};
 use resources::types::time::Timestamp;
 use schema::filters::{self, GONE};
-use schema::{AgentActivation, AgentPresence, Digest, Drain, Leader, Quarantine, RaftRole, Server};
+use schema::{
+    AgentActivation, AgentPresence, Digest, Drain, Leader, Quarantine, RaftRole, Server,
+    WithAbsence,
+};
 
 use super::reconcile;
 use crate::api::app::App;
 use crate::api::render::respond::json;
 use crate::api::render::selection::Selection;
-use crate::api::render::{typed, unversioned};
+use crate::api::render::{absences, typed, unversioned};
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
 use crate::auth::Viewer;
@@ -88,11 +91,20 @@ pub(crate) fn agents(app: &App, view: &View, request: &ApiRequest) -> Result<Res
     }
     let mut selection = Selection::of(request, filters::AGENTS)?;
     selection.take(GONE);
-    let entries = view.state.agents().map(|agent| {
-        let entry = entry(&viewer, agent, view.is_connected(&agent.id), view.now);
-        ([agent.id.to_string(), String::new()], entry)
-    });
+    let sort_key = |agent: &Agent| [agent.id.to_string(), String::new()];
+    let entries = view.state.agents().map(|it| (sort_key(it), with_absence(&viewer, view, it)));
     selection.respond(request, entries)
+}
+
+fn with_absence(viewer: &Viewer<'_>, view: &View, agent: &Agent) -> WithAbsence<schema::Agent> {
+    let entry = entry(viewer, agent, view.is_connected(&agent.id), view.now);
+    WithAbsence::new(entry, absences::render(view, agent))
+}
+
+/// Returns whether the agent may have an absence, which only a full view can tell.
+pub(super) fn may_be_absent(read: &AgentView) -> bool {
+    let is_in_use = |it: &Agent| it.presence.is_present() && it.activation.is_active();
+    read.agent.as_deref().is_some_and(|it| !read.is_connected || read.is_silent || !is_in_use(it))
 }
 
 fn entry(viewer: &Viewer<'_>, agent: &Agent, is_connected: bool, now: Timestamp) -> schema::Agent {
@@ -153,7 +165,8 @@ pub(crate) const fn activation(agent: &Agent) -> AgentActivation {
     }
 }
 
-/// Returns one agent. This is the most frequent read, so it avoids a snapshot of the state.
+/// Returns one agent. This is the most frequent read, so it avoids a snapshot of the state while
+/// the agent serves.
 pub(crate) async fn agent(
     app: &App,
     request: &ApiRequest,
@@ -168,9 +181,15 @@ pub(crate) async fn agent(
     };
     let Ok(agent_id) = AgentId::parse(id) else { return Err(unknown()) };
     let read = app.read_with_retry(request, || app.handle.agent(&agent_id, consistency)).await?;
-    let AgentView { agent, applied, is_connected, now } = read;
-    let agent = agent.ok_or_else(unknown)?;
-    let entry = entry(&app.viewer(request), &agent, is_connected, now);
+    let (applied, entry) = if may_be_absent(&read) {
+        let view = app.view(request, consistency).await?;
+        let agent = view.state.agent(&agent_id).ok_or_else(unknown)?;
+        (view.applied, with_absence(&app.viewer(request), &view, agent))
+    } else {
+        let agent = read.agent.ok_or_else(unknown)?;
+        let entry = entry(&app.viewer(request), &agent, read.is_connected, read.now);
+        (read.applied, WithAbsence::new(entry, None))
+    };
     let mut response = json(request, &entry)?;
     staleness::add_headers(&app.handle, consistency, applied, &mut response);
     Ok(response)

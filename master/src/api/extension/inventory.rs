@@ -1,7 +1,7 @@
 //! `GET /api/v1/reservations` and `GET /api/v1/volumes`: the reservations and volumes of all
 //! agents, under stable ids.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use agent_protocol::usage::{MEGABYTE, UsageReport, VolumeUsage, size_bytes};
 use axum::response::Response;
@@ -11,19 +11,21 @@ use resources::resource::{DiskSourceKind, Resource};
 use resources::set::Resources;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
-use schema::{AgentState, DiskType, Label, Reservation, ReservationType, Volume, filters};
+use schema::filters::{self, ONLY_COPY};
+use schema::{AgentState, DiskType, Label, Reservation, ReservationType, Volume, WithAbsence};
 use serde::Serialize;
 
+use super::agents::may_be_absent;
 use crate::api::app::App;
 use crate::api::render::selection::{Selection, SortKey};
-use crate::api::render::typed;
+use crate::api::render::{absences, typed};
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
 use crate::auth::Viewer;
-use crate::leader::Consistency;
+use crate::leader::{Consistency, View};
 use crate::state::agents::Agent;
 use crate::state::agents::presence::Presence;
-use crate::state::reservations::safeguards::Safeguard;
+use crate::state::reservations::safeguards::{Safeguard, volume_name};
 
 pub(super) fn usage_fields(usage: &VolumeUsage, size_bytes: u64) -> schema::VolumeUsage {
     schema::VolumeUsage {
@@ -49,7 +51,7 @@ pub(crate) async fn reservations(
     request: &ApiRequest,
     consistency: Consistency,
 ) -> Result<Response, ApiError> {
-    let entries = |viewer: &Viewer<'_>, agent: &Agent, now: Timestamp| -> Vec<Reservation> {
+    let entries = |viewer: &Viewer<'_>, agent: &Agent, now, _: Option<&View>| -> Vec<Reservation> {
         let reservations = viewer.visible(&agent.total).by_reservation().into_iter();
         reservations.map(|(stack, reserved)| reservation(agent, &stack, &reserved, now)).collect()
     };
@@ -78,7 +80,7 @@ impl Entry for Reservation {
     }
 }
 
-impl Entry for Volume {
+impl Entry for WithAbsence<Volume> {
     fn role(&self) -> &str {
         &self.role
     }
@@ -110,31 +112,40 @@ impl EntryFilter<'_> {
     }
 }
 
-/// Lists the entries of the requested agent, or of all agents.
+/// Lists the entries of the requested agent, or of all agents. `entries` gets a view if the agent
+/// may be absent, or if the query is about copies on other agents.
 async fn list<E: Entry>(
     app: &App,
     request: &ApiRequest,
     consistency: Consistency,
     filter_fields: &[&str],
-    entries: impl Fn(&Viewer<'_>, &Agent, Timestamp) -> Vec<E>,
+    entries: impl Fn(&Viewer<'_>, &Agent, Timestamp, Option<&View>) -> Vec<E>,
 ) -> Result<Response, ApiError> {
     let mut selection = Selection::of(request, filter_fields)?;
     let (one, role) = (selection.take("agent_id"), selection.take("role"));
+    let compares_copies = selection.take(ONLY_COPY).is_some();
     let filter = EntryFilter { selection, role, viewer: app.viewer(request) };
-    let (applied, mut response) = match one.as_ref().map(AgentId::parse) {
-        // The single-agent read is the most frequent and needs no snapshot of the state.
-        Some(Ok(id)) => {
-            let read = app.read_with_retry(request, || app.handle.agent(&id, consistency)).await?;
+    let id = one.as_ref().and_then(|it| AgentId::parse(it).ok());
+    // The single-agent read is the most frequent and rarely needs a snapshot of the state.
+    let read = match &id {
+        Some(id) if !compares_copies => {
+            Some(app.read_with_retry(request, || app.handle.agent(id, consistency)).await?)
+        }
+        _ => None,
+    };
+    let (applied, mut response) = match read {
+        Some(read) if !may_be_absent(&read) => {
             let agent = read.agent.as_deref();
-            let entries = |agent| entries(&filter.viewer, agent, read.now);
+            let entries = |agent| entries(&filter.viewer, agent, read.now, None);
             let found = agent.map(|agent| filter.apply(agent, entries(agent)));
             let found = found.into_iter().flatten();
             (read.applied, filter.selection.respond(request, found)?)
         }
-        agent_filter => {
+        _ => {
             let view = app.view(request, consistency).await?;
-            let agents = view.state.agents().filter(|_| agent_filter.is_none());
-            let entries = |agent| entries(&filter.viewer, agent, view.now);
+            let all = one.is_none().then(|| view.state.agents()).into_iter().flatten();
+            let agents = all.chain(id.as_ref().and_then(|id| view.state.agent(id)));
+            let entries = |agent| entries(&filter.viewer, agent, view.now, Some(&view));
             let found = agents.flat_map(|agent| filter.apply(agent, entries(agent)));
             (view.applied, filter.selection.respond(request, found)?)
         }
@@ -184,10 +195,22 @@ pub(crate) async fn volumes(
     request: &ApiRequest,
     consistency: Consistency,
 ) -> Result<Response, ApiError> {
-    let entries = |viewer: &Viewer<'_>, agent: &Agent, now: Timestamp| -> Vec<Volume> {
-        let volumes = agent.total.volumes().filter(|volume| viewer.can_view(volume));
+    let only_copy = request.query()?.contains_key(ONLY_COPY).then_some(request.flag(ONLY_COPY)?);
+    let entries = |viewer: &Viewer<'_>,
+                   agent: &Agent,
+                   now,
+                   view: Option<&View>|
+     -> Vec<WithAbsence<Volume>> {
+        let mut volumes: Vec<_> = agent.total.volumes().filter(|it| viewer.can_view(it)).collect();
+        if let Some((view, is_wanted)) = view.zip(only_copy) {
+            let names: BTreeSet<_> =
+                view.state.only_copies(agent).into_iter().map(volume_name).collect();
+            volumes.retain(|it| names.contains(&volume_name(it)) == is_wanted);
+        }
         let report = app.handle.usage(&agent.id);
-        volumes.filter_map(|reserved| volume(agent, reserved, report.as_ref(), now)).collect()
+        let absence = view.and_then(|view| absences::render(view, agent));
+        let volumes = volumes.into_iter().filter_map(|it| volume(agent, it, report.as_ref(), now));
+        volumes.map(|it| WithAbsence::new(it, absence.clone())).collect()
     };
     list(app, request, consistency, filters::VOLUMES, entries).await
 }

@@ -96,11 +96,11 @@ pub(super) fn authorize_restore(app: &App, request: &ApiRequest) -> Result<(), A
 /// Handles `GET /api/v1/restore`.
 pub(crate) fn restore_status(
     app: &App,
-    state: &State,
+    view: &crate::leader::View,
     request: &ApiRequest,
 ) -> Result<Response, ApiError> {
     authorize_restore(app, request)?;
-    respond::json(request, &report(state))
+    respond::json(request, &report(view))
 }
 
 /// Handles `POST /api/v1/restore`, and returns the resulting status.
@@ -123,14 +123,14 @@ pub(crate) async fn decide_restore(
     request.set_command(&kind);
     authorize_restore(app, request)?;
     if options.run_mode == RunMode::DryRun {
-        let state = app.view(request, Consistency::Linearizable).await?.state;
-        let draft = state.try_restore(&command).map_err(|rejection| {
+        let mut view = app.view(request, Consistency::Linearizable).await?;
+        let draft = view.state.try_restore(&command).map_err(|rejection| {
             ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
         })?;
-        return restore_status(app, &draft, request);
+        view.state = draft.snapshot().into();
+        return restore_status(app, &view, request);
     }
     admin::execute_cluster(app, request, options, kind).await?;
     // A stale read suffices: the leader applies every write before it responds.
-    let state = app.view(request, Consistency::Stale).await?.state;
-    restore_status(app, &state, request)
+    restore_status(app, &app.view(request, Consistency::Stale).await?, request)
 }

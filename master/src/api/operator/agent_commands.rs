@@ -1,5 +1,5 @@
 //! Operator commands for a whole agent: MARK_AGENT_GONE, DRAIN_AGENT, DEACTIVATE_AGENT,
-//! REACTIVATE_AGENT and changing its principal.
+//! REACTIVATE_AGENT, adopting it and changing its principal.
 
 use std::time::Duration;
 
@@ -64,6 +64,20 @@ pub(crate) async fn set_principal(
     let principal = body.principal.map(Principal::new);
     let kind = CommandKind::SetAgentPrincipal { agent_id: agent_id.clone(), principal };
     let command = AgentCommand { agent_id, kind, permissions: &[(Action::MarkAgentGone, "move")] };
+    request.set_command(&command.kind);
+    authorize(app, request, &command)?;
+    admin::execute(app, request, options, command.agent_id, command.kind)
+        .await
+        .map(respond::or_done)
+}
+
+/// Takes back a gone agent. That readmits its host, so it requires the permissions of a join token.
+pub(crate) async fn adopt(app: &App, request: &ApiRequest, id: &str) -> Result<Response, ApiError> {
+    let options = Options::of(request)?;
+    let agent_id = AgentId::parse(id).map_err(|_| ApiError::unknown_agent())?;
+    let kind = CommandKind::AdoptGone { agent_id: agent_id.clone() };
+    let permissions = &[(Action::MarkAgentGone, "adopt"), (Action::ManageServers, "adopt")];
+    let command = AgentCommand { agent_id, kind, permissions };
     request.set_command(&command.kind);
     authorize(app, request, &command)?;
     admin::execute(app, request, options, command.agent_id, command.kind)

@@ -12,8 +12,10 @@
 //! - `selection.rs`: filtering and pagination of lists
 //! - `feed/`: the encoded events that all subscribers share
 //! - `records.rs`: RecordIO records and their responses
+//! - `absences.rs`: the reason why an agent does not serve
 //! - `capabilities.rs`: the capabilities of masters and agents
 
+pub(super) mod absences;
 pub(super) mod capabilities;
 pub(super) mod feed;
 pub(super) mod lists;

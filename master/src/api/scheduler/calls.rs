@@ -19,6 +19,7 @@ use super::{STREAM_ID, accept, empty, to_api_error};
 use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
+use crate::leader::Consistency;
 use crate::leader::types::scheduler::{SchedulerCall, SchedulerError, SchedulerRequest};
 
 /// Validates a call, passes it to the leader and returns 202.
@@ -50,16 +51,34 @@ pub(super) async fn update(
     let Some(update) = call.update_framework.take() else {
         return Err(ApiError::bad_request("Expecting 'update_framework' to be present"));
     };
+    let mut attempt = framework::attempt(request, Type::UpdateFramework, &update.framework_info);
+    attempt.framework_id = parts::framework_id(&call);
     let description = FrameworkDescription {
         info: update.framework_info,
         suppressed_roles: update.suppressed_roles,
         offer_constraints: update.offer_constraints,
     };
+    let outcome = apply_update(app, request, &call, description).await;
+    let failure = outcome.as_ref().err();
+    if failure.is_none_or(|it| it.status().is_client_error()) {
+        let reason = failure.map(|it| it.to_body().message);
+        if let Ok(view) = app.handle.view(Consistency::Stale).await {
+            app.refused_subscriptions.lock().record(&view.state, attempt, reason, view.now);
+        }
+    }
+    outcome.map(|()| empty(StatusCode::OK))
+}
+
+async fn apply_update(
+    app: &App,
+    request: &ApiRequest,
+    call: &Call,
+    description: FrameworkDescription,
+) -> Result<(), ApiError> {
     let subscription = framework::subscription(app, description, &Defaults::Nothing)
         .map_err(ApiError::bad_request)?;
     framework::authorize(app, &subscription)?;
-    send(app, request, &call, SchedulerRequest::Update(Box::new(subscription))).await?;
-    Ok(empty(StatusCode::OK))
+    send(app, request, call, SchedulerRequest::Update(Box::new(subscription))).await
 }
 
 /// Sends a request to the leader, which checks the principal and the stream id.

@@ -5,13 +5,17 @@ use prost::Message as _;
 use proto::convert;
 use proto::mesos::v1;
 use proto::mesos::v1::scheduler::OfferConstraints;
+use proto::mesos::v1::scheduler::call::Type;
 use resources::task::framework_rules;
 use resources::task::framework_rules::InvalidFramework;
 use resources::types::id::Principal;
+use resources::types::truncate;
 
 use super::patterns;
 use crate::api::app::App;
+use crate::api::request::ApiRequest;
 use crate::leader::constraints::offer_constraints;
+use crate::schedulers::Attempt;
 use crate::state::command::Subscription;
 
 /// The fields common to SUBSCRIBE and UPDATE_FRAMEWORK.
@@ -68,4 +72,14 @@ pub(crate) fn authorize(
 ) -> Result<(), crate::auth::Forbidden> {
     let info = &subscription.info;
     app.config.authorizer.framework(info.principal.as_ref(), &info.roles)
+}
+
+/// Identifies a call in the record of refusals.
+pub(super) fn attempt(request: &ApiRequest, kind: Type, info: &v1::FrameworkInfo) -> Attempt {
+    Attempt {
+        framework_id: convert::framework::id_from_wire(info).ok().flatten(),
+        name: truncate::text(&info.name).to_string(),
+        principal: request.principal.clone(),
+        call: kind.as_str_name(),
+    }
 }

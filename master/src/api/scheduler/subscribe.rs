@@ -8,6 +8,7 @@ use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use proto::convert;
 use proto::mesos::v1::scheduler::Call;
+use proto::mesos::v1::scheduler::call::Type;
 use raft::adapter::runtime::random;
 use resources::types::id::{FrameworkId, StreamId};
 use tokio::sync::mpsc;
@@ -21,6 +22,7 @@ use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::leader::Consistency;
 use crate::leader::types::scheduler::{SchedulerEvent, SubscribeRequest};
+use crate::state::State;
 use crate::state::command::Notice;
 
 /// Opens the stream.
@@ -56,13 +58,33 @@ pub(super) async fn admit(
     call: Call,
     stream_id: StreamId,
 ) -> Result<Result<SubscribeRequest, String>, ApiError> {
-    let state = app.view(request, Consistency::Stale).await?.state;
-    Ok(subscribe_request(app, request, call, stream_id).and_then(|it| {
-        match it.framework_id.as_ref().and_then(|id| state.service_of(id)) {
+    let view = app.view(request, Consistency::Stale).await?;
+    let info = call.subscribe.as_ref().map(|it| &it.framework_info);
+    let attempt = info.map(|info| framework::attempt(request, Type::Subscribe, info));
+    let admitted = subscribe_request(app, request, call, stream_id).and_then(|it| {
+        match it.framework_id.as_ref().and_then(|id| view.state.service_of(id)) {
             Some(service) => Err(format!("The framework belongs to service '{}'", service.name())),
             None => Ok(it),
         }
-    }))
+    });
+    if let Some(attempt) = attempt {
+        let reason = match &admitted {
+            Ok(admitted) => expected_rejection(&view.state, admitted).map(str::to_owned),
+            Err(reason) => Some(reason.clone()),
+        };
+        app.refused_subscriptions.lock().record(&view.state, attempt, reason, view.now);
+    }
+    Ok(admitted)
+}
+
+/// Returns the reason for which `apply` will reject a SUBSCRIBE. It serves only diagnostics.
+fn expected_rejection(state: &State, request: &SubscribeRequest) -> Option<&'static str> {
+    let id = request.framework_id.as_ref()?;
+    if state.is_framework_removed(id) {
+        return Some("the framework has been removed, so its scheduler needs a new id");
+    }
+    let is_foreign = state.framework(id)?.info.principal != request.subscription.info.principal;
+    is_foreign.then_some("its framework id belongs to another principal")
 }
 
 /// Builds the request for the leader, or the error to send on the stream.

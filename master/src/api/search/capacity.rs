@@ -10,6 +10,7 @@ use resources::types::role::Role;
 use schema::SearchPage;
 
 use super::query::{Field, Query, Row};
+use crate::api::render::absences;
 use crate::api::render::read_context::ReadContext;
 use crate::api::request::error::ApiError;
 use crate::diagnostics::lost_volumes;
@@ -107,7 +108,7 @@ impl Row for AgentRow<'_, '_> {
     const SEARCHED: &'static str = "id hostname state version";
     const OTHERS: &'static str = "connected healthy unavailable_volumes tasks cpus mem disk gpus \
         reserved_cpus reserved_mem reserved_disk reserved_gpus used_cpus used_mem used_disk \
-        used_gpus displaced_by";
+        used_gpus displaced_by absence";
 
     fn get(&self, name: &str) -> Field<'_> {
         let (agent, viewer) = (self.agent, self.context.viewer);
@@ -123,6 +124,7 @@ impl Row for AgentRow<'_, '_> {
                 !["unreachable", "inconsistent", "disconnected"].contains(&self.state())
                     && unavailable() == 0,
             ),
+            "absence" => Field::absence(absences::render(self.context.view, agent)),
             "displaced_by" => Field::optional(self.displaced_by().map(|it| it.id.as_str())),
             "unavailable_volumes" => Field::Count(unavailable() as u64),
             "tasks" => Field::Count(agent.tasks.len() as u64),

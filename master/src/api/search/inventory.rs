@@ -12,6 +12,7 @@ use schema::SearchPage;
 
 use super::capacity::Amounts;
 use super::query::{Field, Query, Row};
+use crate::api::render::absences;
 use crate::api::render::read_context::ReadContext;
 use crate::api::render::unversioned::seconds;
 use crate::api::request::error::ApiError;
@@ -103,6 +104,7 @@ impl VolumeRow<'_> {
             _ if agent.move_of(volume).is_some() => "moving",
             _ if is_pending() => "pending",
             Some(Safeguard::Protected) => "protected",
+            None if self.view.absence(agent).is_some() => "absent",
             None => "ready",
         }
     }
@@ -116,7 +118,7 @@ impl VolumeRow<'_> {
 
 impl Row for VolumeRow<'_> {
     const SEARCHED: &'static str = "id role hostname agent_id labels state";
-    const OTHERS: &'static str = "reservation_id framework_id size used_percent";
+    const OTHERS: &'static str = "reservation_id framework_id size used_percent absence";
 
     fn get(&self, name: &str) -> Field<'_> {
         let Self { agent, volume, .. } = *self;
@@ -125,6 +127,7 @@ impl Row for VolumeRow<'_> {
             "state" => Field::text(self.state()),
             "framework_id" => Field::optional(agent.owner(volume).map(|id| id.as_str())),
             "size" => Field::Number(volume.value.as_scalar().unwrap_or_default().to_f64()),
+            "absence" => Field::absence(absences::render(self.view, agent)),
             "used_percent" => self.used_percent().map_or(Field::Null, Field::Count),
             _ => shared_field(agent, &volume.reservations, name),
         }

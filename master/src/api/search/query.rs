@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use regex::{Regex, RegexBuilder};
-use schema::SearchPage;
+use schema::{Absence, SearchPage};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -28,6 +28,8 @@ pub(super) enum Field<'a> {
     Text(Cow<'a, str>),
     /// Matches if any element does.
     List(Vec<String>),
+    /// Matches its kind, and sorts by its start.
+    Absence(Box<Absence>),
 }
 
 impl<'a> Field<'a> {
@@ -39,6 +41,10 @@ impl<'a> Field<'a> {
         text.map_or(Self::Null, Self::text)
     }
 
+    pub(super) fn absence(absence: Option<Absence>) -> Self {
+        absence.map_or(Self::Null, |it| Self::Absence(Box::new(it)))
+    }
+
     fn equals(&self, wanted: &str) -> bool {
         match self {
             Self::Null => wanted.is_empty(),
@@ -47,6 +53,7 @@ impl<'a> Field<'a> {
             Self::Number(number) => wanted.parse() == Ok(*number),
             Self::Text(text) => text == wanted,
             Self::List(list) => list.iter().any(|text| text == wanted),
+            Self::Absence(absence) => absence.kind.as_str() == wanted,
         }
     }
 
@@ -66,6 +73,7 @@ impl<'a> Field<'a> {
             (Self::Number(one), Self::Number(other)) => one.total_cmp(other),
             (Self::Text(one), Self::Text(other)) if one != other => runs(one).cmp(runs(other)),
             (Self::List(one), Self::List(other)) => one.cmp(other),
+            (Self::Absence(one), Self::Absence(other)) => one.since.total_cmp(&other.since),
             _ => Ordering::Equal,
         }
     }

@@ -7,8 +7,9 @@ use axum::response::Response;
 use http::StatusCode;
 use resources::format::parse;
 use resources::resource::Resource;
-use resources::types::id::AgentId;
+use resources::types::id::{AgentId, TaskId};
 use resources::types::role::Role;
+use resources::types::truncate;
 use schema::{DrainList, DrainPreview, DrainState, DrainStatus, StartDrain};
 
 use super::draft::try_on;
@@ -28,7 +29,7 @@ use crate::state::command::moves::{
 use crate::state::command::service::Disruption;
 use crate::state::jobs::drains::{DrainJob, DrainPhase, DrainStep};
 use crate::state::services::holdings::owner;
-use crate::state::{self, Activation, Agent, CommandKind, Rejection, State};
+use crate::state::{self, Activation, Agent, CommandKind, Framework, Rejection, State};
 
 /// Maximum number of moves that are tried before a drain starts.
 const PREVIEWED_MOVES_MAX: usize = 64;
@@ -244,10 +245,11 @@ fn entry(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> Dra
     DrainStatus { agent_id, state, reason, blocked, moves, remaining, started_at }
 }
 
-/// Returns whether a caller may view all roles that the reason of a drain can name.
+/// Returns whether a caller may view all roles and frameworks that the reason of a drain can name.
 pub(crate) fn is_visible(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> bool {
     let moved = job.moves.last().and_then(|id| view.state.find_move(*id)).map(|it| &it.role);
     roles(agent, &job.request).chain(moved).all(|role| viewer.can_view_role(role.as_str()))
+        && awaited(&view.state, agent).is_none_or(|(it, _)| viewer.can_view_framework(&it.info))
 }
 
 /// The reason that a drain has not finished. It has a cause only while the drain is blocked.
@@ -299,6 +301,28 @@ fn delay_of_stops(view: &View, agent: &Agent) -> Delay {
             return (Some(cause), format!("instance {name} is {reason}"));
         }
     }
+    if let Some((framework, task)) = awaited(&view.state, agent) {
+        let (id, name) = (&framework.id, truncate::text(&framework.info.name));
+        let is_down = !framework.is_subscribed();
+        let reason = format!(
+            "waiting for framework {id} '{name}'{} to acknowledge the end of task {}",
+            if is_down { ", which is down," } else { "" },
+            truncate::text(task.as_str())
+        );
+        return (is_down.then_some(WaitCause::FrameworkDown), reason);
+    }
     let (tasks, operations) = (agent.tasks.len(), agent.pending.len());
     (None, format!("{tasks} tasks and {operations} operations are left"))
+}
+
+/// Returns a framework that has not acknowledged the end of a task on a draining agent, and that
+/// task. It prefers a framework that is down.
+fn awaited<'a>(state: &'a State, agent: &'a Agent) -> Option<(&'a Framework, &'a TaskId)> {
+    matches!(agent.activation, Activation::Draining(_)).then_some(())?;
+    let others = agent.tasks.keys().filter(|it| state.service_of(&it.framework_id).is_none());
+    let ended = others.filter_map(|it| {
+        let framework = state.framework(&it.framework_id)?;
+        framework.tasks.get(&it.task_id)?.is_ended().then_some((framework, &it.task_id))
+    });
+    ended.min_by_key(|(framework, _)| framework.is_subscribed())
 }

@@ -40,5 +40,7 @@ pub(crate) struct Addons {
     pub(crate) restore: Option<RestorePhase>,
     /// The terms of a lost history that agents have reported. Each opens only one restore.
     pub(crate) lost_terms: BTreeSet<Term>,
+    /// Set for good by the first restore from `level::CURSOR_FINGERPRINTS` on.
+    pub(crate) reuses_indexes: bool,
     pub(crate) events: PersistentMap<String, Arc<EventLog>>,
 }

@@ -127,6 +127,10 @@ impl State {
         agent_id: &AgentId,
         activation: Activation,
     ) -> Vec<Effect> {
+        let was_drained = self.agent(agent_id).is_some_and(|it| it.activation.drain().is_some());
+        if was_drained && activation.drain().is_none() {
+            self.end_planned_absence(agent_id);
+        }
         let Some(agent) = self.agent_mut(agent_id) else { return Vec::new() };
         agent.activation = activation;
         vec![Effect::Change(Change::AgentUpdated(agent_id.clone()))]

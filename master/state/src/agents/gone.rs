@@ -1,6 +1,6 @@
 //! Agents that an operator marked gone. Their tasks and operations end, their reservations and
-//! volumes are dropped, and their work directories can never register again. The record is
-//! permanent, but only the most recent ones keep their list of resources.
+//! volumes are dropped, and their work directories cannot register unless an operator adopts them
+//! (`adoption.rs`). Only the most recent records keep their list of resources.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use resources::task::{StatusReason, TaskState};
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;
 
+use super::adoption::Retained;
 use crate::command::records::OperationRecord;
 use crate::command::rejection::Rejection;
 use crate::command::{Change, Code, Effect, Message, Response, limits};
@@ -24,7 +25,7 @@ pub struct GoneAgent {
     pub number: u64,
     /// The agent's former id.
     pub agent_id: AgentId,
-    /// The agent's work directory, which can never register again.
+    /// The agent's work directory, which cannot register.
     pub checkpoint_id: CheckpointId,
     /// The agent's info from its last registration.
     pub info: Arc<AgentInfo>,
@@ -32,6 +33,8 @@ pub struct GoneAgent {
     pub at: Timestamp,
     /// The agent's reservations and volumes. Empty for all but the most recently gone agents.
     pub resources: Resources,
+    /// Cleared with `resources`, and empty if the agent was marked below `level::ADOPTION`.
+    pub(crate) retained: Vec<Retained>,
 }
 
 impl State {
@@ -60,8 +63,11 @@ impl State {
         let settled =
             unsettled.map(|record| settle_as_gone(record, now.wall, self.level)).collect();
         effects.extend(self.record_settled(settled));
+        let older = self.copies_replaced_by(agent_id, &Vec::from_iter(agent.total.volumes()));
+        self.extend_trash(now, older);
         self.agents.by_id.remove(agent_id);
         self.agents.by_checkpoint.remove(&agent.checkpoint_id);
+        let retained = self.retain_for_adoption(&agent);
         self.revoke_tokens_of(&agent);
         let resources = agent.total.checkpointed();
         for resource in resources.iter() {
@@ -79,6 +85,7 @@ impl State {
             info: Arc::clone(&agent.info),
             at: now.wall,
             resources,
+            retained,
         });
         effects.push(Effect::Change(Change::AgentGone(agent_id.clone())));
         effects.extend(self.notify_agent_lost(agent_id));
@@ -96,8 +103,23 @@ impl State {
         if let Some(id) = self.agents.gone_order.get(&oldest).cloned()
             && let Some(gone) = self.agents.gone.get_mut(&id)
         {
-            Arc::make_mut(gone).resources = Resources::new();
+            let gone = Arc::make_mut(gone);
+            (gone.resources, gone.retained) = (Resources::new(), Vec::new());
         }
+    }
+
+    /// Drops a record and renumbers the later ones, because a snapshot stores only their order.
+    pub(super) fn remove_gone(&mut self, gone: &GoneAgent) {
+        let agents = &mut self.agents;
+        agents.gone.remove_mut(&gone.agent_id);
+        agents.gone_checkpoints.remove_mut(&gone.checkpoint_id);
+        let count = agents.gone.size() as u64;
+        for number in gone.number..count {
+            let id = agents.gone_order.get(&(number + 1)).expect("numbers have no gaps").clone();
+            Arc::make_mut(agents.gone.get_mut(&id).expect("both maps have it")).number = number;
+            agents.gone_order.insert_mut(number, id);
+        }
+        agents.gone_order.remove_mut(&count);
     }
 }
 

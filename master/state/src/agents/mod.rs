@@ -14,10 +14,12 @@
 //! - `presence/`: away, unreachable and unregistered agents
 //! - `activation.rs`: deactivation and draining
 //! - `gone.rs`, `gc.rs`: removal by an operator and by garbage collection
+//! - `adoption.rs`: takes back an agent that was marked gone
 //! - `principal.rs`: binds an agent to a principal
 //! - `tokens.rs`: join tokens and joined hosts
 
 pub mod activation;
+pub(crate) mod adoption;
 mod confirm;
 pub mod gc;
 pub mod gone;
@@ -48,7 +50,7 @@ use resources::types::time::Timestamp;
 use self::activation::Activation;
 use self::gc::ForgottenAgent;
 use self::gone::GoneAgent;
-use self::presence::Presence;
+use self::presence::{Presence, Silence};
 use self::reconcile::{Comparison, DiskState, IdChange, Reregistration, compare, stop_unwanted};
 pub use self::sync_status::{AgentStatus, Divergence, Regression};
 use self::tokens::{RotationStep, Token};
@@ -65,7 +67,7 @@ pub(crate) struct Agents {
     pub(crate) by_id: Trie<AgentId, Arc<Agent>>,
     pub(crate) by_checkpoint: Trie<CheckpointId, AgentId>,
     pub(crate) next_number: u64,
-    /// Agents that an operator marked gone. They are kept permanently.
+    /// Agents that an operator marked gone. Only an adoption removes one.
     pub(crate) gone: PersistentMap<AgentId, Arc<GoneAgent>>,
     pub(crate) gone_checkpoints: PersistentMap<CheckpointId, AgentId>,
     pub(crate) gone_order: PersistentMap<u64, AgentId>,
@@ -94,6 +96,8 @@ pub struct Agent {
     pub presence: Presence,
     /// Number of times that the agent has been away.
     pub absences: u64,
+    /// Set while it is not present, from `level::ABSENCES` on.
+    pub silence: Option<Silence>,
     /// Whether the agent is active, deactivated or draining.
     pub activation: Activation,
     /// Wall time of the first registration, for display.
@@ -156,16 +160,26 @@ impl Agent {
     /// Creates the record of a new agent, whose total is its declared resources.
     #[must_use]
     pub(super) fn from_registration(id: AgentId, registration: &Registration, now: Moment) -> Self {
-        let base: Resources = registration.info.resources.iter().cloned().collect();
+        Self {
+            boot_counter: registration.boot_counter,
+            unavailable: registration.unavailable.clone().into(),
+            failed_disks: registration.failed_disks.clone().into(),
+            ..Self::new(id, &registration.checkpoint_id, &registration.info, now)
+        }
+    }
+
+    fn new(id: AgentId, checkpoint_id: &CheckpointId, info: &AgentInfo, now: Moment) -> Self {
+        let base: Resources = info.resources.iter().cloned().collect();
         Self {
             id,
-            checkpoint_id: registration.checkpoint_id.clone(),
+            checkpoint_id: checkpoint_id.clone(),
             principal: None,
-            boot_counter: registration.boot_counter,
-            info: Arc::new(registration.info.clone()),
+            boot_counter: 0,
+            info: Arc::new(info.clone()),
             status: AgentStatus::Registered,
             presence: Presence::Present,
             absences: 0,
+            silence: None,
             activation: Activation::Active,
             registered_at: now.wall,
             reregistered_at: None,
@@ -177,8 +191,8 @@ impl Agent {
             next_seq: Seq(1),
             resource_version: now.index.0,
             adopted: None,
-            unavailable: registration.unavailable.clone().into(),
-            failed_disks: registration.failed_disks.clone().into(),
+            unavailable: Box::default(),
+            failed_disks: Shared::default(),
             ownership: Shared::default(),
             used: Resources::new(),
             used_by: PersistentMap::default(),

@@ -17,13 +17,13 @@ use crate::reservations::safeguards::volume_name;
 pub enum RebuildRefusal {
     /// No current agent has the work directory.
     #[error(
-        "cluster {0} has no agent with the checkpoint id {1}: the work directory belongs to \
+        "cluster {0} has no agent with the checkpoint id {1}: the disk belongs to \
          another cluster, or these masters have no record of it; check --master and \
          meta/checkpoint_id"
     )]
     Unknown(ClusterId, CheckpointId),
     /// An operator has removed the agent.
-    #[error("agent {0} was marked gone; start a new agent on an empty --work-dir")]
+    #[error("agent {0} was marked gone; `holdfast agent adopt {0}` takes it back")]
     Gone(AgentId),
     /// The checkpoint still exists, in a running agent.
     #[error(

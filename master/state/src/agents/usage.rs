@@ -68,7 +68,7 @@ impl Agent {
 
     /// Returns the resources withheld from offers: the trash, purge claims, expired leases, locks
     /// of moves, the volumes and ports that an unknown process may be using, volumes that may be
-    /// outdated after a restore, and failed disks.
+    /// outdated after a restore, failed disks, and capacity that the machine lacks.
     #[must_use]
     pub fn withheld(&self) -> Resources {
         let parts = [
@@ -78,6 +78,7 @@ impl Agent {
             self.locked_by_jobs(),
             self.possibly_outdated(),
             self.on_failed_disks(),
+            self.lacking_with_usage(),
         ];
         union(self.claims().map(|(_, claimed)| claimed.clone()).chain(parts))
     }
@@ -93,7 +94,8 @@ impl Agent {
                 || self.failed_disks.iter().any(|disk| disk.holds(it))
         });
         let claimed = self.claims().map(|(_, claimed)| claimed.subset(touched));
-        union(claimed.chain([whole, self.locked_by_jobs().subset(touched)]))
+        let lacking = self.lacking_with_usage().subset(touched);
+        union(claimed.chain([whole, lacking, self.locked_by_jobs().subset(touched)]))
     }
 
     /// Returns the part of the entries that match `touched` which is neither used nor withheld.
@@ -109,6 +111,31 @@ impl Agent {
     pub fn on_failed_disks(&self) -> Resources {
         let disks = self.failed_disks.iter();
         disks.flat_map(|disk| self.total.iter().filter(|it| disk.holds(it))).collect()
+    }
+
+    /// Returns the amounts by which reservations and tasks exceed the machine.
+    #[must_use]
+    pub fn overcommitted(&self) -> Resources {
+        let shortfall = &self.info.shortfall;
+        shortfall.iter().collect::<Resources>().available(&self.free(shortfall))
+    }
+
+    /// Returns the free resources that the machine lacks. They were released after the agent's
+    /// start, and stay declared until its next one.
+    #[must_use]
+    pub fn lacking(&self) -> Resources {
+        if self.info.shortfall.is_empty() {
+            return Resources::new();
+        }
+        self.info.shortfall.iter().collect::<Resources>().available(&self.overcommitted())
+    }
+
+    /// Adds the usage of the same entries, because it counts against withheld resources first.
+    fn lacking_with_usage(&self) -> Resources {
+        let mut lacking = self.lacking();
+        let used = self.used.subset(lacking.iter());
+        lacking.add_all(&used);
+        lacking
     }
 
     /// Returns the withheld resources that are not in use. Usage counts against them first.

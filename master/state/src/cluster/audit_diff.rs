@@ -42,6 +42,7 @@ impl State {
             CommandKind::Deactivate { agent_id }
             | CommandKind::Reactivate { agent_id }
             | CommandKind::Drain { agent_id, .. }
+            | CommandKind::AdoptGone { agent_id }
             | CommandKind::MarkGone { agent_id } => [self.agent_line(agent_id)].into(),
             CommandKind::Safeguard { agent_id, volumes, .. } => {
                 volumes.iter().filter_map(|volume| self.volume_line(agent_id, volume)).collect()

@@ -184,6 +184,9 @@ impl State {
                 }
                 maintenance.windows.retain(|window| !window.machines.is_empty());
                 maintenance.reindex();
+                let awaited =
+                    self.agents_matching(|info| machine_ids(info).any(|id| stopped.contains(&id)));
+                awaited.iter().for_each(|agent_id| self.end_planned_absence(agent_id));
                 vec![Effect::Change(Change::MachinesUp(machines.clone()))]
             }
         }
@@ -205,6 +208,7 @@ impl State {
             if let Some(agent) = self.agent_mut(agent_id).filter(|agent| agent.is_counted()) {
                 agent.presence = Presence::Unregistered { at: now.wall };
                 effects.push(Effect::Change(Change::AgentUnregistered(agent_id.clone())));
+                self.begin_silence(now, agent_id, now.clock);
             }
             effects.push(Effect::CapacityChanged(agent_id.clone()));
             effects.extend(self.notify_agent_lost(agent_id));

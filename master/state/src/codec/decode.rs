@@ -15,6 +15,7 @@ use serde::Deserialize as _;
 use super::frameworks::FrameworkReader;
 use super::{AgentRow, GoneRow, Head, Row, SnapshotError, StoppingRow, VERSION, ownership};
 use crate::agents::Agent;
+use crate::agents::adoption::Retained;
 use crate::agents::gc::ForgottenAgent;
 use crate::agents::gone::GoneAgent;
 use crate::frameworks::tasks::{Executor, Stopping, StoppingTable};
@@ -47,6 +48,7 @@ struct Reader {
     current_agent: Option<PartialAgent>,
     frameworks: FrameworkReader,
     gone: Option<(GoneRow, Vec<(Resource, u64)>)>,
+    retained: Vec<Retained>,
 }
 
 /// An agent whose rows are still being read.
@@ -166,6 +168,10 @@ impl Reader {
             Row::GoneHeld { resource, count } => {
                 self.gone.as_mut().ok_or(out_of_place)?.1.push((*resource, count));
             }
+            Row::GoneRetained(entry) => {
+                self.gone.as_ref().ok_or(out_of_place)?;
+                self.retained.push(*entry);
+            }
             Row::Forgotten { checkpoint_id, forgotten } => {
                 self.read_forgotten(checkpoint_id, forgotten)?;
             }
@@ -255,6 +261,7 @@ impl Reader {
             | Row::Tombstone { .. }
             | Row::Gone(_)
             | Row::GoneHeld { .. }
+            | Row::GoneRetained(_)
             | Row::Forgotten { .. }
             | Row::Alarm(_)
             | Row::End { .. } => unreachable!("the caller passes only cluster-wide rows"),
@@ -276,6 +283,7 @@ impl Reader {
         state.declarations = head.declarations;
         state.addons.restore = head.restore;
         state.addons.lost_terms = head.lost_terms;
+        state.addons.reuses_indexes = head.reuses_indexes;
         state.agents.next_number = head.agents_made;
         state.cluster.drill = head.drill;
         state.cluster.drill_log = head.drill_log;
@@ -344,6 +352,7 @@ impl Reader {
             info,
             at,
             resources,
+            retained: std::mem::take(&mut self.retained),
         });
     }
 }
@@ -373,6 +382,7 @@ impl PartialAgent {
             status: row.status,
             presence: row.presence,
             absences: row.absences,
+            silence: row.silence,
             activation: row.activation,
             registered_at: row.registered_at,
             reregistered_at: row.reregistered_at,

@@ -135,6 +135,7 @@ impl FrameworkReader {
             | Row::Weight { .. }
             | Row::Gone(_)
             | Row::GoneHeld { .. }
+            | Row::GoneRetained(_)
             | Row::Forgotten { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)

@@ -25,7 +25,7 @@
 //! DriverSecret*, by principal; Settings if set; Guarded*, by role
 //! Service*, Events*, by name; Secret*, the earlier versions first
 //! Token*, by id; Rotation if there was one; Purge*, MemberOperation*, by id
-//! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
+//! per gone agent, oldest first:  Gone · GoneHeld (resource, count)* · GoneRetained*
 //! Forgotten (work directory, id, last order)*, by work directory
 //! Alarm*
 //! End (number of preceding rows)
@@ -61,6 +61,7 @@ use super::addons::restore::RestorePhase;
 use super::addons::services::Service;
 use super::addons::services::secrets::{Encrypted, Secret, SecretId};
 use super::agents::activation::Activation;
+use super::agents::adoption::Retained;
 use super::agents::gc::ForgottenAgent;
 use super::agents::gone::GoneAgent;
 use super::agents::presence::Presence;
@@ -207,6 +208,7 @@ enum Row {
     Stopping(Box<StoppingRow>),
     Drain(Arc<DrainJob>),
     Backup(BackupRow),
+    GoneRetained(Box<Retained>),
 }
 
 /// One hold of a stopping process. A process without holds has a single row with `hold: None`.
@@ -230,6 +232,8 @@ struct Head {
     restore: Option<RestorePhase>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     lost_terms: BTreeSet<Term>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    reuses_indexes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     drill: Option<Drill>,
     clock: Timestamp,
@@ -267,6 +271,8 @@ struct AgentRow {
     presence: Presence,
     #[serde(default, skip_serializing_if = "is_zero")]
     absences: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    silence: Option<crate::Silence>,
     #[serde(default, skip_serializing_if = "Activation::is_active")]
     activation: Activation,
     registered_at: Timestamp,
@@ -355,6 +361,7 @@ fn head(state: &State) -> Head {
         is_restored: state.is_restored,
         restore: state.addons.restore,
         lost_terms: state.addons.lost_terms.clone(),
+        reuses_indexes: state.addons.reuses_indexes,
         drill: state.cluster.drill.clone(),
         clock: state.clock,
         leader: state.leader.clone(),
@@ -435,6 +442,7 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         status: agent.status.clone(),
         presence: agent.presence,
         absences: agent.absences,
+        silence: agent.silence,
         activation: agent.activation,
         registered_at: agent.registered_at,
         reregistered_at: agent.reregistered_at,
@@ -485,5 +493,6 @@ fn gone_rows(gone: &GoneAgent) -> impl Iterator<Item = Row> + '_ {
     let resources = gone.resources.entries();
     let resources = resources
         .map(|(resource, count)| Row::GoneHeld { resource: Box::new(resource.clone()), count });
-    std::iter::once(Row::Gone(Box::new(row))).chain(resources)
+    let retained = gone.retained.iter().cloned().map(Box::new).map(Row::GoneRetained);
+    std::iter::once(Row::Gone(Box::new(row))).chain(resources).chain(retained)
 }

@@ -86,6 +86,7 @@ impl CommandKind {
             | Self::Reclaim { agent_id, .. }
             | Self::Reconcile { agent_id, .. }
             | Self::MarkGone { agent_id }
+            | Self::AdoptGone { agent_id }
             | Self::Deactivate { agent_id }
             | Self::Reactivate { agent_id }
             | Self::SetAgentPrincipal { agent_id, .. }
@@ -127,6 +128,7 @@ impl CommandKind {
             | Self::SetRule(_)
             | Self::Secret(_)
             | Self::MarkGone { .. }
+            | Self::AdoptGone { .. }
             | Self::Deactivate { .. }
             | Self::Reactivate { .. }
             | Self::Token(_)

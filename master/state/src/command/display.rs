@@ -67,7 +67,7 @@ impl fmt::Display for CommandKind {
                 let (foreign, missing) = (list(foreign), list(missing));
                 write!(f, "record-divergence {agent_id} foreign {foreign}, missing {missing}")
             }
-            Self::MarkAway { agents } => {
+            Self::MarkAway { agents, since: _ } => {
                 write!(f, "depart")?;
                 agents.iter().try_for_each(|(id, deadline)| write!(f, " {id} until {deadline}"))
             }
@@ -76,6 +76,7 @@ impl fmt::Display for CommandKind {
                 write!(f, "mark-unreachable {agent_id}@{}", expected.epoch)
             }
             Self::Unregister { agent_id } => write!(f, "unregister {agent_id}"),
+            Self::AdoptGone { agent_id } => write!(f, "adopt-gone {agent_id}"),
             Self::MarkGone { agent_id } => write!(f, "mark-gone {agent_id}"),
             Self::Forget { agents } => {
                 write!(f, "forget")?;

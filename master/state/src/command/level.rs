@@ -124,7 +124,15 @@ pub const SELF_MANAGEMENT: u32 = 17;
 pub const MANUAL_FINISH: u32 = SELF_MANAGEMENT;
 /// An agent that is down for maintenance confirms the end of its tasks.
 pub const ENDS_IN_MAINTENANCE: u32 = SELF_MANAGEMENT;
-/// Event cursors end with a fingerprint, which earlier masters cannot parse.
+/// After a restore, event cursors end with a fingerprint, which earlier masters cannot parse.
 pub const CURSOR_FINGERPRINTS: u32 = SELF_MANAGEMENT;
 /// An agent that is ahead of the log opens a restore, and alarms have a time.
 pub const ROLLBACKS: u32 = SELF_MANAGEMENT;
+/// The shortfall of an agent. Pending orders that its smaller machine cannot hold fail.
+pub const HARDWARE_CHANGES: u32 = SELF_MANAGEMENT;
+/// Giving up a lost copy of a volume gives its older copies more time in the trash.
+pub const LAST_COPIES: u32 = SELF_MANAGEMENT;
+/// An absent agent has the start of its silence, and a planned absence restarts its timeout.
+pub const ABSENCES: u32 = SELF_MANAGEMENT;
+/// A gone agent keeps enough of its record that an operator can adopt it again.
+pub const ADOPTION: u32 = SELF_MANAGEMENT;

@@ -336,6 +336,9 @@ pub enum CommandKind {
     MarkAway {
         /// Each agent with the cluster time at which it becomes unreachable.
         agents: Vec<(AgentId, Timestamp)>,
+        /// The cluster time at which each fell silent. Empty below `level::ABSENCES`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        since: Vec<Timestamp>,
     },
     /// End the absence of an agent that is responding again.
     #[serde(rename = "Return")]
@@ -391,6 +394,11 @@ pub enum CommandKind {
         agent_id: AgentId,
         /// The new principal; none removes the binding.
         principal: Option<Principal>,
+    },
+    /// Take back an agent that was marked gone, with its reservations and volumes.
+    AdoptGone {
+        /// The gone agent.
+        agent_id: AgentId,
     },
     /// Deactivate an agent and kill its tasks.
     Drain {
@@ -474,6 +482,7 @@ impl CommandKind {
             | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
             Self::Declare { .. } => level::DESIRED_STATE,
+            Self::AdoptGone { .. } => level::ADOPTION,
             Self::Secret(_) => level::SECRETS,
             Self::Drill(_) => level::LIVE_DRILLS,
             Self::DrillLog(_) | Self::PlanElection { .. } => level::DRILL_RESULTS,

@@ -312,6 +312,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::MarkUnreachable { .. }
         | CommandKind::Unregister { .. }
         | CommandKind::MarkGone { .. }
+        | CommandKind::AdoptGone { .. }
         | CommandKind::Forget { .. }
         | CommandKind::Deactivate { .. }
         | CommandKind::Reactivate { .. }

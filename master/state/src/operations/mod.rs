@@ -124,6 +124,7 @@ impl State {
         operation: &Operation,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         self.check_team_quota(principal, [operation])?;
+        let older = self.copies_orphaned_by(agent_id, operation);
         let is_taken = self.operations.by_id.contains_key(operation_id);
         let agent = self
             .agents
@@ -143,6 +144,7 @@ impl State {
         let accepted = Agent::accept(agent, &context, principal, operation_id, operation);
         let resource_version = agent.resource_version;
         let record = accepted.map_err(|rejection| self.with_blocking_tasks(rejection))?;
+        self.extend_trash(now, older);
         let order = Effect::Order(Arc::clone(&record));
         self.operations.by_id.insert(operation_id.clone(), record);
         let response = Response::Accepted {

@@ -209,9 +209,12 @@ impl State {
         let orders = records.iter().map(Arc::clone).map(Effect::Order);
         let changed = agents.keys().cloned().map(Effect::CapacityChanged);
         let effects = orders.chain(changed).collect();
+        let older = members.iter().map(|it| self.copies_orphaned_by(&it.agent_id, &it.operation));
+        let older = older.flatten().collect();
         for (agent_id, agent) in agents {
             self.agents.by_id.insert(agent_id, agent);
         }
+        self.extend_trash(now, older);
         let operation_ids: Vec<OperationId> =
             records.iter().map(|record| record.operation_id.clone()).collect();
         for record in records {

@@ -2,6 +2,8 @@
 //! destroyed. A trashed volume cannot be used, but keeps its data and can be restored until its
 //! deadline, when the leader proposes `EmptyTrash`.
 
+use std::time::Duration;
+
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, OperationId, Principal};
@@ -13,6 +15,9 @@ use crate::command::rejection::Rejection;
 use crate::command::{Change, Effect, Response, level};
 pub use crate::values::{SafeguardAction, SafeguardChange, SafeguardKind, VolumeName};
 use crate::{Moment, State};
+
+/// The time for restoring an old copy after its lost successor was given up.
+const RESTORE_TIME: Duration = Duration::from_secs(24 * 3_600);
 
 /// The safeguard on a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,6 +198,32 @@ impl State {
             effects.push(Effect::Change(Change::SafeguardChanged(Box::new(change))));
         }
         Ok((Response::Done, effects))
+    }
+
+    /// Returns the old copies of the unavailable volumes that an operation would destroy.
+    pub(crate) fn copies_orphaned_by(
+        &self,
+        agent_id: &AgentId,
+        operation: &Operation,
+    ) -> Vec<(AgentId, VolumeName)> {
+        let Operation::Destroy { volumes } = operation else { return Vec::new() };
+        let Some(agent) = self.agent(agent_id) else { return Vec::new() };
+        let is_lost =
+            |it: &&Resource| volume_name(it).is_some_and(|name| !agent.is_available(&name));
+        self.copies_replaced_by(agent_id, &Vec::from_iter(volumes.iter().filter(is_lost)))
+    }
+
+    /// Postpones the deadlines of old copies whose lost successor is given up. The trash would
+    /// otherwise destroy them at the moment when they can be restored.
+    pub(crate) fn extend_trash(&mut self, now: Moment, copies: Vec<(AgentId, VolumeName)>) {
+        for (agent_id, name) in copies {
+            let Some(agent) = self.agent_mut(&agent_id) else { continue };
+            if let Some(Safeguard::Trashed { until, .. }) =
+                agent.ownership.safeguards.get_mut(&name)
+            {
+                *until = (*until).max(now.clock + RESTORE_TIME);
+            }
+        }
     }
 
     /// Destroys a trashed volume at its deadline. Skips one that was restored or trashed again

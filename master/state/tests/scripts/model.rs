@@ -219,6 +219,7 @@ impl Simulation {
                 version: "0.1.0".to_owned(),
                 attributes: Vec::new(),
                 resources: list(DECLARED).into(),
+                shortfall: Vec::new(),
                 domain: None,
             },
             applied_seq: Seq(self.executed() as u64),

@@ -80,6 +80,7 @@ pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registra
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
             resources: declared.into(),
+            shortfall: Vec::new(),
             domain: None,
         },
         applied_seq: Seq(0),

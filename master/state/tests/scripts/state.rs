@@ -11,6 +11,7 @@
 //! why AGENT VERB LIST | …    the same on every agent; AGENT is ignored
 //! pass SECONDS               advances cluster time
 //! trash AGENT                trashed volumes and their deadlines
+//! shortfall                  what the machines of the agents lack
 //! quotas · weights           the settings, and the consumption of roles with quota
 //! machines                   scheduled machines, and whether they are down
 //! repeat N COMMAND           `#` counts from 1; shows the last response
@@ -216,6 +217,7 @@ impl Runner {
                 let head = format!("unfinished {unfinished}, confirmed {open}");
                 return std::iter::once(head).chain(agents).collect();
             }
+            "shortfall" => return self.state.agents().map(shortfall).collect(),
             "quotas" => return self.quotas(),
             "machines" => {
                 let maintenance = self.state.maintenance();
@@ -553,4 +555,9 @@ fn compact(value: &impl serde::Serialize) -> Vec<u8> {
     let mut bytes = Vec::new();
     msgpack::try_append_compact(&mut bytes, value).unwrap();
     bytes
+}
+
+fn shortfall(agent: &master_state::Agent) -> String {
+    let (over, usable) = (agent.overcommitted(), agent.usable(&agent.info.resources));
+    format!("{} exceeds its machine by [{over}], and may offer [{usable}]", agent.id)
 }

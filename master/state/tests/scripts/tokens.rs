@@ -81,6 +81,24 @@ fn restored_masters_adopt_a_host_until_its_agent_is_gone() {
 }
 
 #[test]
+fn adopting_a_gone_agent_reinstates_its_token_unless_the_host_has_another() {
+    for has_joined_again in [false, true] {
+        let mut log = cluster();
+        log.apply(CommandKind::RaiseLevel { level: master_state::LEVEL });
+        log.state.change_token(NOW, &request("a right h2 k1")).unwrap();
+        let principal = Principal::new("agent@a");
+        log.apply(CommandKind::BindAgent { agent_id: agent_id(), principal: principal.clone() });
+        log.apply(CommandKind::MarkGone { agent_id: agent_id() });
+        if has_joined_again {
+            log.state.change_token(NOW, &request("b right h2 k2")).unwrap();
+        }
+        log.apply(CommandKind::AdoptGone { agent_id: agent_id() });
+        assert_eq!(log.state.token("a").unwrap().is_revoked, has_joined_again);
+        assert_eq!(log.state.agent(&agent_id()).unwrap().principal, Some(principal));
+    }
+}
+
+#[test]
 fn a_master_needs_its_own_kind_of_token_and_gets_a_new_id() {
     let mut state = cluster().state;
     let kind = TokenKind::Master { id: MasterId(101), replaces: None };

@@ -182,3 +182,34 @@ async fn operator_tears_down_a_framework() {
     let tasks = json(&leader, "/tasks").await.unwrap();
     assert_eq!(tasks["tasks"][0]["state"], "TASK_KILLED");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_framework_with_a_task_is_a_fault_until_it_subscribes_again() {
+    let Fixture { _cluster, leader, agent: _agent, stream, id } = Fixture::new().await;
+    let mut idle = EventStream::open(&leader, &subscribe(&json!({}))).await;
+    idle.subscribed().await;
+    drop((stream, idle));
+    let metrics = async || get(&leader, "/metrics").await.unwrap().1;
+    let both = r#"master_frameworks{state="disconnected"} 2"#;
+    until("both are down", async || metrics().await.contains(both)).await;
+    let mut info = json!({"id": {"value": id}, "name": "web", "roles": ["a b"]});
+    let mut refused = EventStream::open(&leader, &subscribe(&info)).await;
+    assert_eq!(refused.event().await.unwrap()["type"], "ERROR");
+
+    let faults = async || json(&leader, "/api/v1/diagnostics").await.unwrap()["frameworks"].take();
+    let found = faults().await;
+    let [down, refusal] = &found.as_array().unwrap()[..] else { panic!("{found}") };
+    assert_eq!((&down["framework_id"], &down["outage"]["tasks"]), (&json!(id), &json!(1)));
+    assert!((1.0..=3600.0).contains(&down["outage"]["removed_in"].as_f64().unwrap()));
+    assert!(refusal["detail"].as_str().unwrap().contains("a b"), "{refusal}");
+    let text = metrics().await;
+    for family in ["master_framework_down_tasks", "master_framework_refused"] {
+        let series: Vec<&str> = text.lines().filter(|it| it.starts_with(family)).collect();
+        assert_eq!(series, [format!(r#"{family}{{framework="{id}",name="web"}} 1"#)]);
+    }
+
+    info["roles"] = json!(["ads"]);
+    let mut stream = EventStream::open(&leader, &subscribe(&info)).await;
+    stream.subscribed().await;
+    assert_eq!(faults().await, json!([]));
+}

@@ -17,6 +17,21 @@ async fn post(address: &str, path: &str, body: &Value) -> HttpResponse {
     send(request.body(body.to_string())).await
 }
 
+/// Checks that all routes give the same reason for an agent in maintenance.
+async fn check_absence(leader: &str, agent: &Value) {
+    let (id, absence) = (agent["id"].as_str().unwrap(), &agent["absence"]);
+    assert_eq!(absence["cause"], "maintenance", "{agent}");
+    let one = json(leader, &format!("/api/v1/agents/{id}")).await.unwrap();
+    let found = json(leader, "/api/v1/search/agents?absence=planned").await.unwrap();
+    assert_eq!([&one["absence"], &found["items"][0]["absence"]], [absence; 2]);
+    let metrics = client().get(format!("http://{leader}/metrics")).send().await.unwrap();
+    let metrics = metrics.text().await.unwrap();
+    for line in [r#"cause="maintenance",host="web1",kind="planned"}"#, "\nmaster_spare_expected 0"]
+    {
+        assert!(metrics.contains(line), "{metrics}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn machines_go_down_and_come_up() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -60,6 +75,7 @@ async fn machines_go_down_and_come_up() {
     let agents = json(&leader, "/api/v1/agents").await.unwrap();
     assert_eq!(agents[0]["presence"], "UNREGISTERED", "{agents}");
     assert!(agents[0]["total"].to_string().contains("ads"), "{agents}");
+    check_absence(&leader, &agents[0]).await;
     assert_eq!(post(&leader, schedule, &json!({"windows": []})).await.status, 400);
     let stop = json!({"type": "STOP_MAINTENANCE", "stop_maintenance": {"machines": machines}});
     assert_eq!(call(&leader, "", &stop).await.status, 200);

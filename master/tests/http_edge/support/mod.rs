@@ -204,6 +204,7 @@ impl Agent {
                 version: "1.11.0".to_owned(),
                 attributes: resources::format::parse::attributes("rack:r1;level:3").unwrap(),
                 resources: declared.iter().cloned().collect(),
+                shortfall: Vec::new(),
                 domain: None,
             },
             applied_seq: Seq(0),

@@ -371,6 +371,7 @@ impl From<&AgentInfo> for wire::AgentInfo {
             version: info.version.clone(),
             attributes: info.attributes.iter().map(attribute::to_wire).collect(),
             resources: list_to_wire(&*info.resources, Format::Post),
+            shortfall: list_to_wire(&*info.shortfall, Format::Post),
             domain: info.domain.as_deref().map(domain::to_wire),
         }
     }
@@ -387,6 +388,7 @@ impl TryFrom<wire::AgentInfo> for AgentInfo {
             version: info.version,
             attributes: attribute::list_from_wire(info.attributes)?,
             resources: list_from_wire("resources", info.resources)?.into(),
+            shortfall: list_from_wire("shortfall", info.shortfall)?,
             domain: info.domain.and_then(domain::from_wire).map(Box::new),
         })
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use proto::mesos::v1::master::call::drain_agent;
-use schema::{Agent, AgentActivation, DrainState, MoveState, StartDrain, build, routes};
+use schema::{AgentActivation, DrainState, MoveState, StartDrain, build, routes};
 
 use super::lifecycle::{Change, Fate, describe_loss, show, warn_of_reservations};
 use crate::cli::client::Client;
@@ -210,15 +210,10 @@ async fn wait_until_drained(
             AgentActivation::Drained => return Ok("drained"),
             _ => return Err(cancelled(id)),
         }
-        let Agent { tasks, pending, presence, .. } = agent.value;
         // Earlier masters keep no record of a drain.
         let reason = match client.find(routes::get_drain(id)).await {
-            Ok(Some(job)) if job.blocked => human::list(&job.reason),
-            _ => format!(
-                "it has {} and {} left, and is {presence}",
-                human::count(tasks, "task"),
-                human::count(pending, "operation")
-            ),
+            Ok(Some(job)) if job.reason.is_some() => human::list(&job.reason),
+            _ => "waiting for its tasks and operations to end".to_owned(),
         };
         report(&progress, id, &reason, deadline)?;
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use schema::filters::ONLY_COPY;
 use schema::routes::{self, Endpoint};
-use schema::{Agent, AgentPrincipal, DryRun, Empty, Reservation, ReservationType};
+use schema::{Agent, AgentPrincipal, DryRun, Empty, Reservation, ReservationType, Volume};
 use serde_json::json;
 
 use crate::cli::client::call::{agent_id, mesos_call};
@@ -12,12 +13,12 @@ use crate::cli::client::{Client, decode};
 use crate::cli::mutation::{Mutation, show_dry_run};
 use crate::cli::output::abbreviate::shorten;
 use crate::cli::output::human::count;
-use crate::cli::output::{Output, print_line, print_result, print_warnings};
+use crate::cli::output::{Output, join, print_line, print_result, print_warnings};
 use crate::cli::resolve::agent;
 use crate::cli::resource;
 use crate::exit::Failure;
 
-/// Reservations that get a warning each.
+/// Reservations that get a warning each, and volumes that one sentence names.
 const WARNINGS_MAX: usize = 10;
 
 /// Flags of every command about an agent.
@@ -81,8 +82,10 @@ pub(super) async fn set_principal(
 impl Gone {
     pub(super) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let agent = agent::entry(client, &self.change.agent).await?;
+        let only_copies = warn_of_only_copies(client, &agent).await;
         warn_of_reservations(client, &agent, Fate::Lost, false).await;
-        let question = format!("Permanently remove agent {}, {}?", agent.id, describe_loss(&agent));
+        let (id, host, loss) = (&agent.id, &agent.hostname, describe_loss(&agent));
+        let question = format!("{only_copies}Permanently remove agent {id} on {host}, {loss}?");
         self.change.mutation.confirm(self.yes, &question)?;
         let call = mesos_call!(mark_agent_gone, MarkAgentGone { agent_id: agent_id(&agent.id) });
         self.change
@@ -132,6 +135,40 @@ pub(super) fn describe_loss(agent: &Agent) -> String {
     format!("with {tasks}, {reserved} and {}", count(volumes, "volume"))
 }
 
+/// Warns of each volume that has no usable copy elsewhere, those of services first. Returns a
+/// sentence for the start of the prompt, or nothing if there is no such volume.
+async fn warn_of_only_copies(client: &mut Client, agent: &Agent) -> String {
+    let all = routes::list_volumes().query([("agent_id", agent.id.as_str())]);
+    let (verb, mut volumes) = if let Ok(it) = client.list(all.clone().flag(ONLY_COPY, true)).await {
+        ("has", it.value)
+    } else {
+        // Masters of release 0.5.0 refuse the filter.
+        let volumes = client.list(all).await.into_iter().flat_map(|it| it.value);
+        ("may have", volumes.filter(is_current).collect())
+    };
+    volumes.sort_by_key(|it| service(it).is_none());
+    let start = format!("{} {verb} the only copy of", agent.hostname);
+    print_warnings(&Vec::from_iter(volumes.iter().map(|it| {
+        let mark = if it.protected { "protected " } else { "" };
+        let owner = service(it).map(|name| format!("service {name}, ")).unwrap_or_default();
+        format!("{start} {mark}volume {} ({owner}role {})", it.id, it.role)
+    })));
+    let names = join(volumes.iter().take(WARNINGS_MAX).map(|it| it.id.clone()), ", ");
+    match volumes.len() {
+        0 => String::new(),
+        1..=WARNINGS_MAX => format!("{start} {names}. "),
+        total => format!("{start} {names} and {} more. ", total - WARNINGS_MAX),
+    }
+}
+
+fn is_current(volume: &Volume) -> bool {
+    volume.restorable_for.is_none() && !volume.incoming
+}
+
+fn service(volume: &Volume) -> Option<&str> {
+    volume.labels.iter().find(|label| label.key == "holdfast.service")?.value.as_deref()
+}
+
 /// The effect of a command on the reservations that it does not move.
 #[derive(Clone, Copy)]
 pub(super) enum Fate {
@@ -153,7 +190,7 @@ pub(super) async fn warn_of_reservations(
         print_warnings(&["the agent's reservations could not be listed".to_owned()]);
         return;
     };
-    let current = volumes.iter().filter(|it| it.restorable_for.is_none() && !it.incoming);
+    let current = volumes.iter().filter(|it| is_current(it));
     let with_data: BTreeSet<_> = current.map(|it| &it.reservation_id).collect();
     let verb = match fate {
         Fate::Stays => "stays on",

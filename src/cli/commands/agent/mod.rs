@@ -1,9 +1,11 @@
 //! `holdfast agent list|inspect`.
 //!
+//! - `disks.rs`: adopt and release-disk
 //! - `drain.rs`: starts, follows and cancels drains
 //! - `lifecycle.rs`: deactivate, reactivate, gone and set-principal
 //! - `reconcile.rs`: resolves differences between an agent's disk and the masters' state
 
+mod disks;
 mod drain;
 mod lifecycle;
 mod reconcile;
@@ -11,9 +13,10 @@ mod reconcile;
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
+use proto::convert::render::Summary;
 use schema::mesos::{Raw, Slave};
 use schema::routes::{self, Endpoint};
-use schema::{Agent, AgentActivation, AgentPresence, GoneAgent};
+use schema::{Agent, AgentActivation, AgentPresence, GoneAgent, WithAbsence};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
@@ -28,8 +31,18 @@ use crate::exit::Failure;
 use self::reconcile::Reconcile;
 
 /// Subcommands that make `holdfast agent` an operator command rather than the agent process.
-pub(crate) const SUBCOMMANDS: [&str; 8] =
-    ["list", "inspect", "drain", "deactivate", "reactivate", "gone", "reconcile", "set-principal"];
+pub(crate) const SUBCOMMANDS: [&str; 10] = [
+    "list",
+    "inspect",
+    "drain",
+    "deactivate",
+    "reactivate",
+    "gone",
+    "reconcile",
+    "set-principal",
+    "adopt",
+    "release-disk",
+];
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -63,6 +76,15 @@ pub(crate) enum Command {
     /// Permanently remove an agent, with its tasks, reservations and volumes
     #[command(after_help = "Example: holdfast agent gone S0 --dry-run")]
     Gone(lifecycle::Gone),
+    /// Take back an agent that was marked gone, with its volumes
+    #[command(after_help = "Example: holdfast agent adopt S0")]
+    Adopt(disks::Adopt),
+    /// Let this host's agent use a disk that was emptied or was another agent's
+    #[command(after_help = "Example: holdfast agent release-disk /mnt/data")]
+    ReleaseDisk {
+        /// The root of the disk, as in the agent's --resources
+        root: std::path::PathBuf,
+    },
     #[command(after_help = "Example: holdfast agent reconcile S0 --keep")]
     Reconcile(Reconcile),
     /// Bind an agent to another principal, the only one that may register it from then on
@@ -108,32 +130,50 @@ pub(crate) async fn run(
             let call = mesos_call!(reactivate_agent, ReactivateAgent { agent_id: agent_id(&id) });
             change.execute(client, output, call, &id, "active").await
         }
+        Command::Adopt(adopt) => adopt.run(client, output).await,
+        Command::ReleaseDisk { root } => disks::release(&root, output),
         Command::Gone(gone) => gone.run(client, output).await,
     }
 }
 
-/// Returns the listed entries of the registry, each with its entry in `/slaves`.
+/// Returns the listed entries of the registry, each with its entry in `/slaves`. Only that has the
+/// released keys of `-o json`, and totals that include the roles which the caller may not view.
 pub(super) async fn with_resources(
     client: &mut Client,
     list: Endpoint<Vec<Agent>>,
-) -> Result<(Vec<Agent>, Vec<Raw<Slave>>), Failure> {
+) -> Result<(Vec<WithAbsence<Agent>>, Vec<Raw<Slave>>), Failure> {
     let slaves = all(client).await?.into_iter();
     let mut slaves: BTreeMap<_, _> = slaves.map(|it| (it.id.clone(), it)).collect();
-    let merge = |(entry, json): (Agent, Value)| {
-        // `/slaves` lacks the agents that have unregistered.
-        let mut slave = slaves.remove(&entry.id).unwrap_or_else(|| {
-            let (id, hostname) = (entry.id.clone(), entry.hostname.clone());
-            let pid = format!("slave(1)@{}", entry.address);
-            let json = json!({"id": id, "hostname": hostname, "pid": pid});
-            Raw { value: Slave { id, hostname, pid, ..Slave::default() }, json }
-        });
+    let merge = |(entry, json): (WithAbsence<Agent>, Value)| -> Result<_, Failure> {
+        let mut slave = slaves.remove(&entry.id).map_or_else(|| as_slave(&entry), Ok)?;
         for key in ["presence", "unreachable_in", "absent_since", "activation", "drain", "status"] {
             slave.json[key] = json[key].clone();
         }
+        slave.json["absence"] = json["absence"].clone();
         slave.json["state"] = json!(state(&entry));
-        (entry, slave)
+        Ok((entry, slave))
     };
-    Ok(client.list(list).await?.entries().into_iter().map(merge).unzip())
+    let entries = client.list(list.returning::<Vec<WithAbsence<Agent>>>()).await?.entries();
+    entries.into_iter().map(merge).collect()
+}
+
+/// Builds the entry that `/slaves` lacks for an agent that has unregistered, as in maintenance.
+fn as_slave(entry: &Agent) -> Result<Raw<Slave>, Failure> {
+    let total = entry.total.iter().map(resource::read).collect::<Result<Vec<_>, _>>()?;
+    let mut reserved: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (parsed, sent) in total.iter().zip(&entry.total) {
+        if let Some(role) = parsed.reservation_role() {
+            reserved.entry(role.as_str()).or_default().push(sent);
+        }
+    }
+    let unreserved = Summary::of(total.iter().filter(|it| !it.is_reserved()));
+    let json = json!({
+        "id": entry.id, "hostname": entry.hostname, "pid": format!("slave(1)@{}", entry.address),
+        "active": false, "resource_version": entry.resource_version,
+        "resources": Summary::of(&total), "unreserved_resources": unreserved,
+        "reserved_resources_full": reserved,
+    });
+    Ok(serde_json::from_value(json).expect("each key has the type of its field"))
 }
 
 /// Summarizes an agent's sync status, activation and presence.
@@ -159,23 +199,34 @@ async fn list(client: &mut Client, agents: Endpoint<Vec<Agent>>) -> Result<Listi
     let (mut entries, mut slaves) = found?;
     // Only a leader has sessions, so a stale state follows the recorded presence.
     for (entry, slave) in entries.iter_mut().zip(&mut slaves).filter(|_| is_stale) {
-        entry.connected = true;
+        entry.base.connected = true;
         slave.json["state"] = json!(state(entry));
     }
     let rows = entries.iter().zip(&slaves).map(|(entry, it)| {
-        let volumes = resource::count_volumes(it.reserved_resources_full.values().flatten());
+        let volumes = resource::count_volumes(&entry.total);
+        let absence = cell(&entry.absence.as_ref().map(|it| it.describe(time::now())));
         let [total, unreserved] = [&it.resources, &it.unreserved_resources].map(resource::summary);
         let version = cell(&it.resource_version);
-        row![it.id, state(entry), address(it), total, volumes, unreserved, version, it.hostname]
+        row![
+            it.id,
+            state(entry),
+            address(it),
+            total,
+            volumes,
+            absence,
+            unreserved,
+            version,
+            it.hostname
+        ]
     });
-    let columns = "ID, STATE, ADDRESS, RESOURCES, VOLUMES | UNRESERVED, VERSION, HOST";
+    let columns = "ID, STATE, ADDRESS, RESOURCES, VOLUMES, ABSENCE | UNRESERVED, VERSION, HOST";
     Ok(Listing::new(columns, rows, json!(slaves)).stale_if(is_stale))
 }
 
 async fn inspect(client: &mut Client, name: &str, output: Output) -> Result<(), Failure> {
     let (_, slaves) = with_resources(client, routes::list_agents()).await?;
     let agent = find(&slaves, name)?;
-    let entry = client.get(routes::get_agent(&agent.id)).await?;
+    let entry = client.get(routes::get_agent(&agent.id).returning::<WithAbsence<Agent>>()).await?;
     if output.is_data() {
         let (mut data, mut entry) = (agent.json.clone(), entry.json());
         for key in ["status", "discrepancy", "unavailable", "principal"] {
@@ -187,12 +238,14 @@ async fn inspect(client: &mut Client, name: &str, output: Output) -> Result<(), 
         let grace = drain.max_grace_secs.map_or("per task policy".into(), |it| format!("{it} s"));
         format!("grace {grace}{}", if drain.mark_gone { ", then gone" } else { "" })
     });
+    let since = entry.absence.as_ref().map(|it| it.since).or(entry.absent_since);
     let fields = [
         ("id", Some(agent.id.clone())),
         ("state", Some(state(&entry))),
+        ("absence", entry.absence.as_ref().map(|it| it.describe(time::now()))),
         ("principal", entry.principal.clone()),
         ("unreachable", entry.unreachable_in.map(|s| format!("in {s:.0} s, unless it comes back"))),
-        ("absent since", entry.absent_since.map(time::date)),
+        ("absent since", since.map(time::date)),
         ("drain", drain),
         ("address", Some(address(agent).to_owned())),
         ("host", Some(agent.hostname.clone())),

@@ -210,7 +210,7 @@ impl Switch {
             jobs.iter().filter_map(|it| source(it)).for_each(|line| anstream::eprintln!("{line}"));
             print_warnings(&job::warnings(&jobs));
             let condition = if machine_is_off { " Lost machines must be off." } else { "" };
-            ask(&format!(
+            confirm(&format!(
                 "All instances of {service} stop, and restart on this data.{condition} Continue?"
             ))?;
         }
@@ -242,7 +242,7 @@ impl Switch {
                 source(job).inspect(|line| anstream::eprintln!("{line}"));
                 print_warnings(&job.warnings);
             }
-            ask(question)?;
+            confirm(question)?;
         }
         let backup_id = client.recall("backup", Ok(backup_id)).await?;
         let mut jobs = self.flags.start(client, &body(backup_id, names, to), query).await?;
@@ -256,13 +256,6 @@ impl Switch {
         }
         self.flags.finish(client, output, jobs, false).await
     }
-}
-
-fn ask(question: &str) -> Result<(), Failure> {
-    confirm(question).map_err(|failure| match failure {
-        Failure::Usage(_) => Failure::Usage(format!("{question} Confirm with --yes")),
-        other => other,
-    })
 }
 
 /// Describes the backup that a job reads.

@@ -28,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Flags of `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Start after this event cursor (57-3-h5c1e09af) or log index (57) [default: now]
+    /// Start after this event cursor (57-3) or log index (57) [default: now]
     #[arg(long, value_name = "INDEX", default_value = NOW, hide_default_value = true)]
     after: String,
 }

@@ -84,6 +84,9 @@ pub(super) fn master(
     if inventory.forward_to_leader {
         config["forward-to-leader"] = value(true);
     }
+    if inventory.timeout_spans_elections {
+        config["agent-timeout-spans-elections"] = value(true);
+    }
     let files = [
         ("peer-tls-cert", "peer.pem"),
         ("peer-tls-key", "peer-key.pem"),

@@ -196,6 +196,9 @@ pub(super) struct Inventory {
     /// Whether new masters get `--forward-to-leader`. Absent in clusters of earlier releases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) forward_to_leader: bool,
+    /// Whether new masters get `--agent-timeout-spans-elections`. Absent in those clusters too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) timeout_spans_elections: bool,
     /// Further names in the public certificate of every master.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) api_names: BTreeSet<Host>,

@@ -105,6 +105,7 @@ fn create(flags: &Create) -> Result<Outcome, Failure> {
         certificate_seconds: flags.certificate_ttl,
         in_place: flags.in_place,
         forward_to_leader: true,
+        timeout_spans_elections: true,
         api_names: flags.api_name.iter().cloned().collect(),
         initial_masters: flags.masters.clone(),
         ..Inventory::default()
@@ -119,6 +120,7 @@ fn create(flags: &Create) -> Result<Outcome, Failure> {
     if dir.has(INVENTORY) {
         let existing = read_inventory(&dir)?;
         inventory.forward_to_leader = existing.forward_to_leader;
+        inventory.timeout_spans_elections = existing.timeout_spans_elections;
         inventory.frameworks.clone_from(&existing.frameworks);
         if existing != inventory {
             let text = "has other hosts or settings; use `holdfast init add`, or another --out";

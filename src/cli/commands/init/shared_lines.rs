@@ -111,7 +111,12 @@ fn generated(kind: Kind, listen: &str) -> String {
     let listen = Address::parse_lenient(listen);
     if kind == Kind::Master {
         let zk = listen.map(|it| it.with_port(it.port.saturating_add(configs::ZK_PORT_OFFSET)));
-        let switches = ["forward-to-leader", "authenticate-frameworks", "authenticate-agents"];
+        let switches = [
+            "forward-to-leader",
+            "authenticate-frameworks",
+            "authenticate-agents",
+            "agent-timeout-spans-elections",
+        ];
         let zk = zk.map(|it| format!("zk-listen = \"{it}\"\n")).unwrap_or_default();
         return zk.replace("[::]", "0.0.0.0")
             + &switches.map(|it| format!("{it} = true\n")).concat();

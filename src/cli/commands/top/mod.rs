@@ -11,7 +11,7 @@ use clap::Args;
 use crossterm::event::{Event, EventStream, KeyCode, KeyEvent, KeyModifiers};
 use ratatui::DefaultTerminal;
 use ratatui::widgets::Paragraph;
-use schema::routes;
+use schema::{AgentRow, Found, SearchKind, WithAbsence, routes};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::StreamExt as _;
 
@@ -24,6 +24,9 @@ use crate::exit::Failure;
 const STALE_AFTER: Duration = Duration::from_secs(2);
 /// Number of the busiest instances that are shown.
 const INSTANCES_MAX: &str = "8";
+
+/// Number of absent agents that are named, the latest first.
+const ABSENCES_MAX: &str = "4";
 
 /// A response and its arrival time.
 type Update = (Instant, Result<Reading, Failure>);
@@ -62,7 +65,7 @@ fn failed(error: &io::Error) -> Failure {
 async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
     loop {
         let result = fetch(client, &sender).await;
-        if let Ok((overview, _)) = &result {
+        if let Ok((overview, ..)) = &result {
             client.add_members(&overview.members);
         }
         if sender.send((Instant::now(), result)).await.is_err() {
@@ -78,7 +81,13 @@ async fn fetch(client: &mut Client, sender: &Sender<Update>) -> Result<Reading, 
         let overview = client.get(routes::get_overview()).await?.value;
         // Earlier releases lack this route, and it may need a credential.
         let usage = client.get(routes::get_service_usage().query([("top", INSTANCES_MAX)])).await;
-        Ok((overview, usage.map(|it| it.value.instances).unwrap_or_default()))
+        // They also lack this field.
+        let latest = [("sort", "-absence"), ("limit", ABSENCES_MAX)];
+        let agents = routes::search(SearchKind::Agents).query(latest);
+        let agents = client.get(agents.returning::<Found<WithAbsence<AgentRow>>>()).await;
+        let absences = agents.into_iter().flat_map(|it| it.value.items).filter_map(|it| it.absence);
+        let absences: Vec<_> = absences.collect();
+        Ok((overview, usage.map(|it| it.value.instances).unwrap_or_default(), absences))
     });
     if let Ok(result) = tokio::time::timeout(STALE_AFTER, &mut request).await {
         return result;

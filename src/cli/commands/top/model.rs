@@ -5,7 +5,7 @@ use std::time::Instant;
 use anstream::adapter::strip_str;
 use ratatui::style::Stylize as _;
 use ratatui::text::{Line, Text};
-use schema::{AgentCounts, InstanceUsage, Member, Overview};
+use schema::{Absence, AgentCounts, InstanceUsage, Member, Overview};
 use serde_json::Value;
 
 use crate::cli::commands::service::activity::usage_table;
@@ -13,6 +13,7 @@ use crate::cli::commands::{server, volume};
 use crate::cli::listing::Listing;
 use crate::cli::output::abbreviate::shorten;
 use crate::cli::output::{Output, Screen, cell, escape, human, join, row, time};
+use crate::cli::resolve::agent;
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -21,14 +22,15 @@ const ROLES_MAX: usize = 8;
 /// Number of the fullest volumes that are shown.
 const VOLUMES_MAX: usize = 5;
 
-/// The overview and the busiest instances.
-pub(super) type Reading = (Overview, Vec<InstanceUsage>);
+/// The overview, the busiest instances and the latest absences.
+pub(super) type Reading = (Overview, Vec<InstanceUsage>, Vec<Absence>);
 
 /// The latest overview, and the rate derived from the last two.
 #[derive(Debug, Default)]
 pub(super) struct Model {
     latest: Option<(Instant, Overview)>,
     instances: Vec<InstanceUsage>,
+    absences: Vec<Absence>,
     operations_per_second: Option<f64>,
     /// The error of the last refresh, if it failed.
     error: Option<String>,
@@ -37,14 +39,14 @@ pub(super) struct Model {
 impl Model {
     /// Records a response. On an error the previous data is kept.
     pub(super) fn update(&mut self, at: Instant, result: Result<Reading, Failure>) {
-        let (overview, instances) = match result {
+        let (overview, instances, absences) = match result {
             Ok(reading) => reading,
             Err(failure) => {
                 self.error = Some(failure.text().to_owned());
                 return;
             }
         };
-        self.instances = instances;
+        (self.instances, self.absences) = (instances, absences);
         self.operations_per_second = self.rate(at, &overview);
         (self.latest, self.error) = (Some((at, overview)), None);
     }
@@ -68,6 +70,8 @@ impl Model {
             return lines.into();
         };
         lines.extend(self.summary(overview).map(escape::line).map(Line::from));
+        let absences = self.absences.iter().map(|it| format!("  {}", agent::describe_absence(it)));
+        lines.extend(absences.map(escape::line).map(Line::from));
         let listings = [
             Some(server::list(&overview.members, Value::Null)),
             usage_table(&self.instances),
@@ -190,7 +194,7 @@ mod tests {
                     "detail": "host1"},
                 {"place": "10-1", "time": 3661, "type": "OPERATION_UPDATED", "about": "9-2",
                     "detail": format!("RESERVE OPERATION_FINISHED on {agent}")}]}));
-        (overview, instances)
+        (overview, instances, Vec::new())
     }
 
     #[test]
@@ -223,6 +227,15 @@ TIME      EVENT              ABOUT  DETAIL
 01:01:01  OPERATION_UPDATED  9-2    RESERVE finished on S0
 01:00:00  AGENT_ADDED        S0     host1";
         assert_eq!(screen(&model, 22), expected.lines().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn absent_agents_are_named_by_host() {
+        let (mut model, mut reading) = (Model::default(), overview(1, 100));
+        reading.2.push(parsed(json!({"agent_id": "4ex4si26u2saqzhkral-S2", "hostname": "db3",
+            "kind": "planned", "cause": "maintenance", "connected": false, "since": 0.0})));
+        model.update(Instant::now(), Ok(reading));
+        assert!(screen(&model, 4)[3].starts_with("  db3 (S2): in maintenance for "));
     }
 
     #[test]

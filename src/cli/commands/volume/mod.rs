@@ -18,7 +18,10 @@ use clap::{Args, Subcommand};
 use proto::mesos::v1::value::Scalar;
 use resources::resource::Resource;
 use resources::resource::value::Value as Amount;
-use schema::{Operation, SafeguardChange, TransactionRequest, Volume, VolumeUsage, routes};
+use schema::{
+    AgentState, Operation, SafeguardChange, TransactionRequest, Volume, VolumeUsage, WithAbsence,
+    routes,
+};
 
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
@@ -26,6 +29,7 @@ use crate::cli::commands::quota;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{IfVersion, Mutation, duration};
 use crate::cli::output::{Output, cell, human, row};
+use crate::cli::resolve::agent::describe_absence;
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::cli::resource;
 use crate::cli::selection::{Fields, Labels};
@@ -149,11 +153,13 @@ pub(crate) async fn run(
     match command {
         Command::List { fields, labels, view } => {
             let list = fields.filter(client, routes::list_volumes(), &labels).await?;
-            view.show_list(client, output, list, COLUMNS, cells).await
+            view.show_list(client, output, list.returning(), COLUMNS, cells).await
         }
         Command::Inspect(which) => {
             let volume = which.find(client).await?;
-            Listing::new(COLUMNS, [cells(&volume)], volume.json).print_fields(output, &[])
+            let absence = serde_json::from_value(volume.json["absence"].clone()).ok();
+            let row = cells(&WithAbsence::new(volume.value, absence));
+            Listing::new(COLUMNS, [row], volume.json).print_fields(output, &[])
         }
         Command::Create(create) => create.run(client, output, principal).await,
         Command::Export(export) => export.run(client, output).await,
@@ -275,8 +281,8 @@ fn check_fits(volume: &Volume, subtract: f64) -> Result<(), Failure> {
     }
 }
 
-const COLUMNS: &str =
-    "ID, ROLE, AGENT, MiB, USED, USE%, PATH, STATE | INODES, ENFORCEMENT, CREATOR, DISK, LABELS";
+const COLUMNS: &str = "ID, ROLE, AGENT, MiB, USED, USE%, PATH, STATE, ABSENCE | \
+                       INODES, ENFORCEMENT, CREATOR, DISK, LABELS";
 
 /// Formats the used MiB and the percentage of a listed volume. Both are empty if unknown, and a
 /// lower bound ends in `+`.
@@ -287,11 +293,11 @@ pub(super) fn usage_cells(usage: &VolumeUsage) -> [String; 2] {
     [used, percent].map(Option::unwrap_or_default)
 }
 
-fn cells(volume: &Volume) -> Vec<String> {
+fn cells(volume: &WithAbsence<Volume>) -> Vec<String> {
     let source = volume.resource.disk.as_ref().and_then(|disk| disk.source.as_ref());
     let root = source.and_then(|it| it.path.as_ref().or(it.mount.as_ref())?.root.as_ref());
     let [used, percent] = usage_cells(&volume.usage);
-    let state = match volume {
+    let state = match &volume.base {
         Volume { unavailable: true, .. } => "unavailable",
         Volume { restorable_for: Some(_), .. } => "trash",
         Volume { superseded: true, .. } => "superseded",
@@ -299,7 +305,9 @@ fn cells(volume: &Volume) -> Vec<String> {
         Volume { move_id: Some(_), .. } => "moving",
         Volume { confirmed: false, .. } => "pending",
         Volume { protected: true, .. } => "protected",
-        _ => "ready",
+        // Masters of release 0.5.0 send only `agent_state`.
+        Volume { agent_state: AgentState::Registered, .. } if volume.absence.is_none() => "ready",
+        _ => "absent",
     };
     row![
         volume.id,
@@ -310,6 +318,7 @@ fn cells(volume: &Volume) -> Vec<String> {
         percent,
         cell(&volume.container_path),
         state,
+        cell(&volume.absence.as_ref().map(describe_absence)),
         cell(&volume.usage.used_inodes),
         cell(&volume.usage.enforcement),
         cell(&volume.creator),
@@ -334,7 +343,7 @@ mod tests {
             "volume": "", "hostname": "", "agent_state": "registered", "reservation_id": "",
             "shared": false, "protected": false, "resource": {"name": "disk", "type": "SCALAR",
                 "disk": {"source": {"type": "PATH", "path": {"root": "/ssd"}}}}});
-        let expected = "v1|ads|c-S0|512|100|19%|data|pending|7|none||PATH /ssd|env=prod team";
+        let expected = "v1|ads|c-S0|512|100|19%|data|pending||7|none||PATH /ssd|env=prod team";
         assert_eq!(cells(&parsed(volume)).join("|"), expected);
     }
 }

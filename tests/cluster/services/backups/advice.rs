@@ -23,7 +23,7 @@ fn finding(output: &str, kind: &str) -> Value {
 
 impl Operator {
     fn with_backup(agents: u16) -> Self {
-        let it = Self::start(1, agents);
+        let it = Self::start_with(1, agents, &["--master-flag=agent-ping-timeout=3s"]);
         it.run("secret set backup-key --role db --from-file backup-key.txt");
         it.run("service apply -f db.yaml --wait");
         it.write("saved");

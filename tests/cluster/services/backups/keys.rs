@@ -57,6 +57,7 @@ secret set spare --role db --from-file backup-key.txt
 secret delete spare
 secret set backup-key --role db --from-file backup-key.txt
 agent set-principal S2 --none
+agent adopt S2 --yes
 agent drain S2 --move-volumes --mark-gone --yes --wait
 agent deactivate S1
 service apply -f db.yaml --wait

@@ -50,19 +50,24 @@ struct Operator {
     home: TempDir,
 }
 
-fn start_cluster(home: &TempDir, masters: u16, agents: u16) -> DevCluster {
+fn start_cluster(home: &TempDir, masters: u16, agents: u16, more: &[&str]) -> DevCluster {
     // The parent also holds the agents' work directories.
     let allowed = format!("--agent-flag=backup-dirs={}", home.path().parent().unwrap().display());
     // A leader that loses its quorum disconnects the agents, and jobs are refused without them.
     let timeout = format!("--master-flag=election-timeout={masters}s");
-    DevCluster::start_with(masters, agents, &[&allowed, &timeout, "--master-flag=audit-trail-mb=8"])
+    let flags = [&[&allowed, &timeout, "--master-flag=audit-trail-mb=8"], more].concat();
+    DevCluster::start_with(masters, agents, &flags)
 }
 
 impl Operator {
     fn start(masters: u16, agents: u16) -> Self {
+        Self::start_with(masters, agents, &[])
+    }
+
+    fn start_with(masters: u16, agents: u16, flags: &[&str]) -> Self {
         test_support::restic::require();
         let home = tempfile::tempdir().unwrap();
-        let this = Self { dev: start_cluster(&home, masters, agents), home };
+        let this = Self { dev: start_cluster(&home, masters, agents, flags), home };
         let key = PAGE.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
         // A scheduled verification would take the job ids that the tests expect.
         let key = this.localize(key).replace("  verify_every: 168h\n", "");

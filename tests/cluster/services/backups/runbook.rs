@@ -105,7 +105,7 @@ async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_clu
 
     // This stops all masters, agents and tasks, and deletes their directories and the secrets' key.
     let mut definition = it.json("service inspect db")["definition"].take();
-    it.dev = start_cluster(&it.home, 1, 1);
+    it.dev = start_cluster(&it.home, 1, 1, &[]);
     it.fails(
         "service restore db --from /mnt/backups --password-file db.yaml",
         "set --password-file",

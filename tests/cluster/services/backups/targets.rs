@@ -139,7 +139,7 @@ async fn doctor_is_content_only_with_backups_that_a_new_cluster_can_restore() {
     }
     assert_eq!(it.tasks(), tasks);
 
-    it.dev = start_cluster(&it.home, 1, 1);
+    it.dev = start_cluster(&it.home, 1, 1, &[]);
     for Row { name, .. } in ROWS {
         let keys = "--role db --password-file backup-key.txt";
         it.run(&format!("service restore {name} --from {} {keys} --wait", it.target(name)));

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use client::schema::{Action, Step, StepKind};
+use master::state::{Activation, State};
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use serde_json::json;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 
 use super::Database;
 use crate::checks::Violation;
+use crate::checks::moves::machine_number;
 use crate::routine::losses::Repair;
 use crate::routine::operator::RoutineOperator;
 use crate::routine::{Hardware, SERVICE};
@@ -104,6 +106,14 @@ impl<'a> Administrator<'a> {
         self.operator.pause(150..250).await;
     }
 
+    /// Waits until the absent machines count as lost, so that `doctor` has a command for them.
+    async fn await_timeouts(&mut self) {
+        self.operator.pause(100..200).await;
+        while self.operator.is_timeout_running().await {
+            self.operator.pause(200..400).await;
+        }
+    }
+
     async fn back_up(&mut self, indexes: impl Iterator<Item = u64>) {
         for index in indexes {
             self.operator.back_up(index).await;
@@ -175,6 +185,7 @@ impl<'a> Administrator<'a> {
         self.operator.pause(300..600).await;
         self.operate(0..3).await?;
         if self.operator.random.random_bool(0.5) {
+            self.await_timeouts().await;
             self.consult().await?;
             self.operate(0..3).await?;
         }
@@ -193,6 +204,7 @@ impl<'a> Administrator<'a> {
             1 => self.lose(indexes[1], Hardware::Breaks, true),
             2 => {
                 // The second loss interrupts the repair of the first.
+                self.await_timeouts().await;
                 self.consult().await?;
                 self.operator.pause(0..200).await;
                 let index = indexes[self.operator.random.random_range(0..2)];
@@ -256,14 +268,28 @@ impl<'a> Administrator<'a> {
             if progress == Progress::AllIsWell && self.is_whole() {
                 return Ok(());
             }
-            idle = if progress == Progress::Acted { 0 } else { idle + 1 };
+            let is_early = self.operator.is_timeout_running().await;
+            idle = if progress == Progress::Acted || is_early { 0 } else { idle + 1 };
             if idle >= PATIENCE {
                 self.repair(|it| it != Repair::Never);
             }
             // A finished drain is no fault, so no advice ends it.
             let view = self.operator.leader_view().await.1;
             self.operator.reactivate_all(&view.state).await?;
+            self.remove_dead_in_drain(&view.state).await?;
         }
+    }
+
+    /// The drain of a dead machine never ends, so its absence stays planned, and gets no advice.
+    async fn remove_dead_in_drain(&mut self, state: &State) -> Result<(), Violation> {
+        for agent in state.agents().filter(|it| matches!(it.activation, Activation::Draining(_))) {
+            let repair = self.operator.broken.get(&machine_number(&agent.info.hostname));
+            let step = Action::MarkGone { agent: agent.id.to_string() }.step("end its drain");
+            if repair == Some(&Repair::Never) && self.harm(&step).is_none() {
+                self.operator.follow(&step).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Repairs one machine.

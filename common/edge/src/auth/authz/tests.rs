@@ -143,6 +143,7 @@ fn registration_checks_static_and_unreserved_roles() {
                 version: "1.11.0".to_owned(),
                 attributes: Vec::new(),
                 resources: declared.iter().cloned().collect(),
+                shortfall: Vec::new(),
                 domain: None,
             },
             applied_seq: Seq(0),

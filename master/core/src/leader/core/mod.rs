@@ -11,6 +11,7 @@
 //! - `offers/`, `inverse_offers.rs`: outstanding offers and inverse offers
 //! - `tasks.rs`, `status_retries.rs`: task status updates and retries of operation statuses
 //! - `agent_gc.rs`, `reclaimer.rs`: periodic cleanup of agents and resources
+//! - `disk_faults.rs`: tells frameworks of the failed disks of their tasks
 //! - `refusals.rs`: counts and reports the refused operations of frameworks
 //! - `partial_registrations.rs`: repeats registrations after the feature level has risen
 //! - `order_batches.rs`: splits orders into messages
@@ -25,6 +26,7 @@
 
 mod agent_gc;
 pub mod counters;
+mod disk_faults;
 mod frameworks;
 pub mod handlers;
 mod inverse_offers;
@@ -49,6 +51,7 @@ use resources::types::time::Timestamp;
 use self::agent_gc::AgentGc;
 pub use self::agent_gc::AgentGcPolicy;
 use self::counters::Counts;
+use self::disk_faults::DiskFaults;
 use self::frameworks::{BacklogItem, Frameworks};
 use self::handlers::operator::ParkedCalls;
 use self::inverse_offers::InverseOffers;
@@ -109,6 +112,7 @@ pub struct Core {
     pub(super) frameworks: Frameworks,
     pub(super) offers: Offers,
     refusals: Refusals,
+    disk_faults: DiskFaults,
     pub(super) tasks: Tasks,
     pub(super) status_retries: StatusRetries,
     pub(super) parked: ParkedCalls,
@@ -166,6 +170,7 @@ impl Core {
             frameworks: Frameworks::new(settings.agent_reregister_timeout),
             offers: Offers::new(settings.allocator, settings.offer_timeout),
             refusals: Refusals::default(),
+            disk_faults: DiskFaults::default(),
             tasks: Tasks::default(),
             status_retries: StatusRetries::default(),
             parked: ParkedCalls::new(),
@@ -327,6 +332,7 @@ impl Core {
         actions.extend(self.frameworks.reset());
         self.offers.reset();
         self.refusals = Refusals::default();
+        self.disk_faults = DiskFaults::default();
         self.tasks = Tasks::default();
         self.status_retries = StatusRetries::default();
         self.inverse_offers = InverseOffers::default();
@@ -463,11 +469,12 @@ impl Core {
     pub(super) fn notify(
         &mut self,
         framework_id: &FrameworkId,
-        notice: Notice,
+        mut notice: Notice,
         now: Timestamp,
     ) -> Option<Action> {
-        if let Notice::Task(status) = &notice {
+        if let Notice::Task(status) = &mut notice {
             self.tasks.store_unacknowledged(framework_id, status);
+            self.disk_faults.mark(framework_id, status);
         }
         let stream = self.frameworks.stream(framework_id)?;
         if let Notice::Operation(status) = &notice

@@ -26,10 +26,12 @@ impl PartialRegistrations {
         let active = state.level();
         let loses_disks = active < level::FAILED_DISKS
             && !(registration.failed_disks.is_empty() && registration.unavailable.is_empty());
+        let loses_shortfall =
+            active < level::HARDWARE_CHANGES && !registration.info.shortfall.is_empty();
         // Only a restore needs the stamps.
         let loses_stamps = (level::RESTORE_HOLDS..level::COPY_STATES).contains(&active)
             && !registration.copies.is_empty();
-        if (loses_disks || loses_stamps) && sessions.is_open(id) {
+        if (loses_disks || loses_shortfall || loses_stamps) && sessions.is_open(id) {
             self.0.insert(id, active);
         }
     }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use resources::resource::Resource;
 use resources::types::time::Timestamp;
 
 use super::sessions::Sessions;
@@ -106,7 +107,8 @@ fn is_overdue(agent: &Agent, sessions: &Sessions, now: Timestamp) -> bool {
 
 /// Proposes to destroy an agent's expired trash. A disconnected agent keeps its trash until it
 /// returns. An unavailable volume stays: its data may be elsewhere, and only an operator may
-/// discard it. An instance's old copy stays until it has been ready on its new one.
+/// discard it. An old copy stays while the current one cannot be used, and until its instance has
+/// been ready on that one.
 fn expired_trash(
     state: &State,
     agent: &Agent,
@@ -121,10 +123,14 @@ fn expired_trash(
     };
     let due = agent.trash().filter(move |(name, until)| {
         let volume = || agent.total.find_volume(&name.0, &name.1);
+        let is_needed = |copy: &Resource| {
+            state.is_fallback_copy(copy)
+                || state.successor_fault(agent, copy, |id| sessions.is_live(id)).is_some()
+        };
         *until <= now
             && is_ready()
             && agent.is_destroyable(name)
-            && !volume().is_some_and(|it| state.is_fallback_copy(it))
+            && !volume().is_some_and(is_needed)
     });
     due.map(|(volume, until)| Proposal::EmptyTrash {
         agent_id: agent.id.clone(),

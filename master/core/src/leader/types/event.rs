@@ -353,4 +353,6 @@ pub struct SessionViews {
     pub usage: Trie<AgentId, UsageReport>,
     /// Whether an agent was ahead of the log at a feature level that cannot record that.
     pub are_deletions_paused: bool,
+    /// The last contacts with silent agents.
+    pub contacts: super::absence::LastContacts,
 }

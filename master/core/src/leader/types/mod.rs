@@ -5,6 +5,7 @@
 //! - `scheduler.rs`: scheduler calls, events and offers
 //! - `stalls.rs`: the signs that a framework is stuck
 //! - `view.rs`: the leadership and the results of reads
+//! - `absence.rs`: whether an agent that does not serve is expected back
 //! - `confirmation.rs`: whether agents confirm the health of their instances
 //! - `display.rs`: one-line formatting for logs and golden scripts
 #![deny(
@@ -15,6 +16,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+pub mod absence;
 pub mod confirmation;
 mod display;
 pub mod event;

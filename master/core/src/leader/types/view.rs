@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent_protocol::backup::BackupReport;
 use agent_protocol::disk::FailedDisk;
@@ -18,6 +19,7 @@ use resources::types::id::{AgentId, LogIndex, MasterId, Term};
 use resources::types::time::Timestamp;
 use thiserror::Error;
 
+use crate::leader::types::absence::LastContacts;
 use crate::leader::types::confirmation::{Confirmation, Lapse};
 use crate::leader::types::event::SessionView;
 use crate::state::command::backup::Unusable;
@@ -96,6 +98,12 @@ pub struct View {
     pub applied: LogIndex,
     /// Cluster time of the read. On a follower, the time of the last applied entry.
     pub now: Timestamp,
+    /// Wall time of the read.
+    pub wall: Timestamp,
+    /// The silence after which an agent is unreachable.
+    pub agent_timeout: Duration,
+    /// The last contacts with silent agents; empty unless this master leads.
+    pub contacts: LastContacts,
     /// The newest term that this master knows.
     pub term: Term,
     /// Agents connected to this master; empty unless it leads.
@@ -123,6 +131,8 @@ pub struct AgentView {
     pub applied: LogIndex,
     /// Whether the agent has a live session with this master.
     pub is_connected: bool,
+    /// Whether that session has left a ping unanswered.
+    pub is_silent: bool,
     /// Cluster time of the read. On a follower, the time of the last applied entry.
     pub now: Timestamp,
 }

@@ -347,7 +347,7 @@ fn gc_settings(line: &Line<'_>) -> AgentGcPolicy {
     }
 }
 
-/// Parses the agent removal limits: `limit=PERCENT rate=N/SECONDS`.
+/// Parses the agent removal limits: `limit=PERCENT rate=N/SECONDS spans=1`.
 fn removal(line: &Line<'_>) -> RemovalPolicy {
     let rate = line.named.get("rate").map(|text| {
         let (count, per) = text.split_once('/').unwrap();
@@ -355,7 +355,11 @@ fn removal(line: &Line<'_>) -> RemovalPolicy {
         Rate { count: count.parse().unwrap(), per }
     });
     let percent = u32::try_from(line.number("limit", 100)).unwrap();
-    RemovalPolicy { limit: Share(percent * 10_000), rate }
+    RemovalPolicy {
+        limit: Share(percent * 10_000),
+        rate,
+        spans_elections: line.number("spans", 0) == 1,
+    }
 }
 
 /// Builds the arrival of a request with the line's call id, principal and key.

@@ -34,7 +34,7 @@ impl Handle {
         self.catch_up(consistency).await?;
         let (applied, snapshot) = self.shared.node.state_snapshot();
         let term = self.shared.node.leadership().borrow().term();
-        let SessionViews { live, registered, usage, are_deletions_paused } =
+        let SessionViews { live, registered, usage, are_deletions_paused, contacts } =
             self.shared.sessions.borrow().clone();
         Ok(View {
             now: self.shared.clock.now().unwrap_or_else(|| snapshot.clock()),
@@ -46,6 +46,9 @@ impl Handle {
             registered,
             usage,
             are_deletions_paused,
+            contacts,
+            wall: self.shared.wall.now(),
+            agent_timeout: self.shared.agent_timeout,
             identity: self.shared.identity.clone(),
             leadership: self.leadership(),
         })
@@ -66,8 +69,9 @@ impl Handle {
             (applied, state.shared_agent(agent_id), state.clock())
         });
         let is_connected = self.shared.sessions.borrow().live.contains_key(agent_id);
+        let is_silent = self.shared.sessions.borrow().contacts.unanswered.contains_key(agent_id);
         let now = self.shared.clock.now().unwrap_or(clock);
-        Ok(AgentView { agent, applied, is_connected, now })
+        Ok(AgentView { agent, applied, is_connected, is_silent, now })
     }
 
     /// Returns the last report of an agent's volume usage. A follower has none.

@@ -85,6 +85,9 @@ pub(crate) struct Leader {
 /// The ends of the loop's channels, which all handles share.
 pub(crate) struct Shared {
     pub(crate) clock: Clock,
+    pub(crate) wall: crate::leader::WallClock,
+    /// The silence after which an agent is unreachable.
+    pub(crate) agent_timeout: std::time::Duration,
     pub(crate) node: Node<Replica>,
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) inbox: mpsc::Sender<Inbox>,
@@ -163,6 +166,8 @@ impl Leader {
         };
         Shared {
             leadership_sender: Arc::downgrade(&leader.leadership),
+            wall: leader.config.wall.clone(),
+            agent_timeout: settings(&leader.config).pings.timeout(),
             abandoned: Notify::new(),
             clock,
             node,

@@ -222,6 +222,7 @@ fn registration(applied: &[Operation]) -> Registration {
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
             resources: declared.into(),
+            shortfall: Vec::new(),
             domain: None,
         },
         applied_seq: Seq(applied.len() as u64),

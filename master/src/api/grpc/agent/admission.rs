@@ -10,6 +10,7 @@ use tonic::Status;
 use crate::api::join::issuer;
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
+use crate::api::request::returns::Returns;
 use crate::auth::{Authenticator, Authorizer};
 use crate::config::{Config, Identities};
 use crate::leader::Handle;
@@ -24,10 +25,16 @@ pub(super) struct Admission {
     identities: Identities,
     requires_domain: bool,
     audit_buffer: Arc<AuditBuffer>,
+    returns: Arc<Returns>,
 }
 
 impl Admission {
-    pub(super) fn new(handle: Handle, config: &Config, audit_buffer: Arc<AuditBuffer>) -> Self {
+    pub(super) fn new(
+        handle: Handle,
+        config: &Config,
+        audit_buffer: Arc<AuditBuffer>,
+        returns: Arc<Returns>,
+    ) -> Self {
         Self {
             handle,
             authenticator: config.authenticator.clone(),
@@ -35,6 +42,7 @@ impl Admission {
             identities: config.identities.clone(),
             requires_domain: config.description.requires_agent_domain,
             audit_buffer,
+            returns,
         }
     }
 
@@ -48,6 +56,18 @@ impl Admission {
         let principal = self.identify(source, certified, header).await?;
         self.check_not_revoked(source, certified)?;
         Ok(principal)
+    }
+
+    /// A gone agent passes, to get the refusal that stops its tasks and names the remedy.
+    pub(super) fn check_gone_or_not_revoked(
+        &self,
+        source: &SourceAddr,
+        certified: Option<&ClientCertified>,
+        checkpoint_id: &CheckpointId,
+    ) -> Result<(), Status> {
+        let is_gone = self.handle.is_gone(checkpoint_id);
+        self.returns.record(checkpoint_id, is_gone);
+        if is_gone { Ok(()) } else { self.check_not_revoked(source, certified) }
     }
 
     fn check_not_revoked(
@@ -103,10 +123,7 @@ impl Admission {
         certified: Option<&ClientCertified>,
         registration: &Registration,
     ) -> Result<(), Status> {
-        // The leader refuses a gone agent in a way that makes it stop its tasks.
-        if !self.handle.is_gone(&registration.checkpoint_id) {
-            self.check_not_revoked(source, certified)?;
-        }
+        self.check_gone_or_not_revoked(source, certified, &registration.checkpoint_id)?;
         if let Err(forbidden) = self.authorizer.registration(principal, registration) {
             return Err(self.deny(source, principal, &forbidden.to_string()));
         }

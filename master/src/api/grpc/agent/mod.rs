@@ -41,6 +41,7 @@ use self::queue::{ReconnectQueue, ReconnectSlot};
 use super::secrets::{SessionToken, Tokens};
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
+use crate::api::request::returns::Returns;
 use crate::config::Config;
 use crate::leader::{Handle, Leadership};
 use crate::state::command::SourceAddr;
@@ -71,9 +72,14 @@ impl NamedService for AgentGrpcService {
 }
 
 impl AgentGrpcService {
-    pub(crate) fn new(handle: Handle, config: &Config, audit_buffer: Arc<AuditBuffer>) -> Self {
+    pub(crate) fn new(
+        handle: Handle,
+        config: &Config,
+        audit_buffer: Arc<AuditBuffer>,
+        returns: Arc<Returns>,
+    ) -> Self {
         Self {
-            admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer)),
+            admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer, returns)),
             handle,
             tokens: Tokens::default(),
             queue: ReconnectQueue::new(config.agent_ping_timeout),

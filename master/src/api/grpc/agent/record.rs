@@ -22,9 +22,10 @@ impl RecordService for AgentGrpcService {
         let (source, header) = (super::source(&extensions), super::authorization(&metadata)?);
         let term = self.check_leader().await?;
         let certified = extensions.get::<ClientCertified>();
-        let principal = self.admission.authenticate(&source, certified, header.as_deref()).await?;
+        let principal = self.admission.identify(&source, certified, header.as_deref()).await?;
         let checkpoint_id = CheckpointId::parse(request.checkpoint_id)
             .map_err(|error| Status::invalid_argument(format!("checkpoint_id: {error}")))?;
+        self.admission.check_gone_or_not_revoked(&source, certified, &checkpoint_id)?;
         let view = self.handle.view(Consistency::Linearizable).await;
         let view = view.map_err(|_| Status::unavailable("this master does not lead"))?;
         let state = &view.state;
@@ -33,6 +34,14 @@ impl RecordService for AgentGrpcService {
         };
         // Before the other refusals, whose advice is meant for the agent's owner.
         self.admission.check_owner(&source, principal.as_ref(), &checkpoint_id)?;
+        // The caller listens at that address, so the session is from before a power cut.
+        if let Some(agent) = state.agent_by_checkpoint(&checkpoint_id)
+            && view.is_connected(&agent.id)
+            && request.address == format!("{}:{}", agent.info.host, agent.info.port)
+        {
+            let text = format!("the earlier session of agent {} has yet to time out", agent.id);
+            return Err(Status::unavailable(text));
+        }
         let fence = Fence { cluster_id, incarnation: state.incarnation(), term };
         let record = state.agent_record(&checkpoint_id, fence, |id| view.is_connected(id));
         let record = record.map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;

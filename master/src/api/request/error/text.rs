@@ -51,7 +51,7 @@ impl ApiError {
             Self::NoLeader => "No leader elected".to_owned(),
             Self::NotForwarded(why) => format!("Cannot forward the request to the leader {why}"),
             Self::NotAdvised => {
-                "Nothing was changed: this step is not advised, or no longer is".to_owned()
+                "Nothing was changed: this step is not advised yet, or no longer is".to_owned()
             }
             Self::DiskFull => {
                 "The masters' disks are full: only calls that free resources are accepted"

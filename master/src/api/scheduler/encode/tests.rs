@@ -52,6 +52,7 @@ fn offers() -> SchedulerEvent {
             version: "1.11.0".to_owned(),
             attributes: parse::attributes("rack:r1").unwrap(),
             resources: [].into(),
+            shortfall: Vec::new(),
             domain: None,
         }),
         resources: parse::resources_text("cpus:2;disk(ads):5;ports:[1-9]", &Role::star()).unwrap(),

@@ -21,6 +21,7 @@ use http::header::CONTENT_TYPE;
 use raft::Stage;
 
 use crate::api::app::App;
+use crate::api::render::absences;
 use crate::api::render::offers::Offers;
 use crate::api::render::read_context::{OwnedReadContext, ReadContext};
 use crate::api::render::respond::{json, streamed};
@@ -179,8 +180,11 @@ pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response,
     let inputs = metric_inputs(app, request).await;
     let mut samples = metrics::samples(&inputs, &app.counters);
     if let Ok(view) = app.handle.view(Consistency::Stale).await {
-        samples.extend(cluster::samples(&view.state, targets::members(app, &view.state)));
+        let members = targets::members(app, &view.state);
+        samples.extend(cluster::samples(&view.state, members, app.has_lost_members));
         if inputs.is_leader {
+            let absent = view.state.agents().filter_map(|it| absences::render(&view, it));
+            samples.extend(metrics::agents::absences(absent.collect()));
             let viewer = app.viewer(request);
             let visible =
                 usage::for_metrics(&view, |it| viewer.can_view_role(it.definition.role.as_str()));
@@ -188,6 +192,8 @@ pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response,
             // The copy keeps the scheduler from waiting for a scrape.
             let memories = app.services.memories.lock().clone();
             samples.extend(owners::service_faults(&view, &viewer, &inputs, &memories));
+            let refusals = app.refused_subscriptions.lock().clone();
+            samples.extend(owners::framework_faults(&view, &refusals));
             samples.extend(owners::volumes(&view, &viewer, &inputs));
         }
     }

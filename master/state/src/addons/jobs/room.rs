@@ -39,6 +39,7 @@ impl Room {
     pub fn unreserved(agent: &Agent) -> Self {
         let mut free = agent.total.unreserved();
         free.subtract_all(&agent.on_failed_disks());
+        free.subtract_all(&agent.lacking());
         free.subtract_all(&agent.used.unreserved());
         Self(free)
     }

@@ -31,6 +31,38 @@ impl State {
             });
         if is_discarded { CopyState::Trashed } else { agent.recorded_state(volume) }
     }
+
+    /// Returns the volumes of an agent that nobody has given up, and that no other agent has.
+    #[must_use]
+    pub fn only_copies<'a>(&self, agent: &'a Agent) -> Vec<&'a Resource> {
+        let is_only = |volume: &&Resource| {
+            if self.recorded_state(agent, volume).is_given_up() {
+                volume_name(volume).is_some_and(|name| self.is_last_copy(agent, &name))
+            } else {
+                !self.has_other_home(agent, volume)
+            }
+        };
+        agent.total.volumes().filter(is_only).collect()
+    }
+
+    /// Returns whether the instance that owns a volume has left it, or has a second usable copy.
+    fn has_other_home(&self, agent: &Agent, volume: &Resource) -> bool {
+        let (Some(own), role) = (owner(volume), volume.reservation_role()) else { return false };
+        let service = self.service(own.service).filter(|it| Some(&it.definition.role) == role);
+        let is_second = |(holder, copy): (&Agent, &Resource)| {
+            holder.id != agent.id
+                && copy.reservation_role() == role
+                && owner(copy).is_some_and(|it| it.part == own.part)
+                && self.copy_state(holder, copy) == CopyState::Current
+        };
+        service.is_some_and(|it| {
+            let has_left = |holder: &Agent| {
+                it.instance(own.index).abandonment(&holder.checkpoint_id).is_some()
+            };
+            let copies = self.volumes_of_instance(own.service, own.index).into_iter();
+            has_left(agent) || copies.filter(|(holder, _)| !has_left(holder)).any(is_second)
+        })
+    }
 }
 
 impl Agent {

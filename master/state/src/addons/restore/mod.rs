@@ -89,6 +89,7 @@ impl State {
     pub fn mark_restored(&mut self) {
         self.is_restored = true;
         self.addons.lost_terms.clear();
+        self.addons.reuses_indexes = self.level >= level::CURSOR_FINGERPRINTS;
         // These membership changes concerned the masters of the old cluster.
         self.cluster.member_operations = PersistentMap::default();
         self.cluster.elections = Arc::new(self.cluster.elections.restored());
@@ -139,6 +140,12 @@ impl State {
     #[must_use]
     pub const fn is_restore_unfinished(&self) -> bool {
         self.addons.restore.is_some()
+    }
+
+    /// Returns whether clients may have seen other entries at this log's indexes.
+    #[must_use]
+    pub const fn reuses_indexes(&self) -> bool {
+        self.addons.reuses_indexes
     }
 
     /// Brings the holds up to date after a command.

@@ -124,6 +124,7 @@ impl State {
                 }
             }
         }
+        self.addons.reuses_indexes = true;
         if self.is_restore_unfinished() {
             return None;
         }

@@ -74,6 +74,7 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
         id: _,
         principal: _,
         absences: _,
+        silence: _,
         registered_at: _,
         reregistered_at: _,
         base: _,
@@ -124,6 +125,7 @@ impl State {
         if (self.level, self.is_restored, self.addons.restore)
             != (earlier.level, earlier.is_restored, earlier.addons.restore)
             || self.agents.gone.size() != earlier.agents.gone.size()
+            || self.agents.gone_order.last() != earlier.agents.gone_order.last()
             || earlier.addons.services.is_empty()
         {
             return all();

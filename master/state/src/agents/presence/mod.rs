@@ -9,6 +9,7 @@ mod tasks;
 use resources::task::{StatusReason, TaskState};
 use resources::types::id::{AgentId, Seq};
 use resources::types::time::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use super::Agent;
 use crate::command::rejection::Rejection;
@@ -16,6 +17,16 @@ use crate::command::{Change, Code, Effect, FeedbackState, Notice, Response, leve
 use crate::frameworks::tasks::dedup_capacity_changes;
 pub use crate::values::{Away, Presence};
 use crate::{Moment, State};
+
+/// The times of an agent's current absence, through all changes of its [`Presence`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Silence {
+    /// Wall time of the last contact, for display.
+    pub since: Timestamp,
+    /// Cluster time from which the agent is expected back: the last contact, or the end of its
+    /// maintenance or drain.
+    pub awaited_from: Timestamp,
+}
 
 impl Agent {
     /// Returns whether the agent counts towards cluster capacity: it is neither unreachable nor
@@ -27,14 +38,37 @@ impl Agent {
 }
 
 impl State {
+    /// Records that an agent has been silent since a cluster time, unless it was already absent.
+    pub(crate) fn begin_silence(&mut self, now: Moment, agent_id: &AgentId, from: Timestamp) {
+        let elapsed = now.clock.as_nanos().saturating_sub(from.as_nanos());
+        let since = Timestamp::from_nanos(now.wall.as_nanos().saturating_sub(elapsed));
+        if self.level >= level::ABSENCES
+            && let Some(agent) = self.agent_mut(agent_id)
+        {
+            agent.silence.get_or_insert(Silence { since, awaited_from: from });
+        }
+    }
+
+    /// Gives an absent agent a whole timeout from now. Otherwise it would count as lost from the
+    /// end of its maintenance until its next registration.
+    pub(crate) fn end_planned_absence(&mut self, agent_id: &AgentId) {
+        let now = self.clock();
+        if self.agent(agent_id).is_some_and(|it| it.silence.is_some())
+            && let Some(silence) = self.agent_mut(agent_id).and_then(|it| it.silence.as_mut())
+        {
+            silence.awaited_from = now;
+        }
+    }
+
     /// Marks agents as away after the leader's ping timeout.
     pub(crate) fn mark_away(
         &mut self,
         now: Moment,
         agents: &[(AgentId, Timestamp)],
+        silent_since: &[Timestamp],
     ) -> (Response, Vec<Effect>) {
         let mut effects = Vec::new();
-        for (agent_id, deadline) in agents {
+        for (position, (agent_id, deadline)) in agents.iter().enumerate() {
             let Some(agent) = self.agents.by_id.get(agent_id) else { continue };
             if !agent.presence.is_present() {
                 continue;
@@ -43,6 +77,7 @@ impl State {
             agent.absences += 1;
             let (epoch, since, deadline) = (agent.absences, now.clock, *deadline);
             agent.presence = Presence::Away(Away { epoch, since, deadline });
+            self.begin_silence(now, agent_id, silent_since.get(position).copied().unwrap_or(since));
             effects.push(Effect::Change(Change::AgentAway(agent_id.clone())));
         }
         (Response::Done, effects)
@@ -60,6 +95,7 @@ impl State {
         }
         let agent = self.agent_mut(agent_id).expect("looked up above");
         let previous = std::mem::take(&mut agent.presence);
+        agent.silence = None;
         (Response::Done, vec![Effect::Change(Change::AgentReturned(agent_id.clone(), previous))])
     }
 
@@ -98,6 +134,7 @@ impl State {
         let agent = self.agent_mut(agent_id).expect("looked up above");
         agent.presence = Presence::Unregistered { at: now.wall };
         let executed = agent.confirmed_seq;
+        self.begin_silence(now, agent_id, now.clock);
         let mut effects = vec![Effect::Change(Change::AgentUnregistered(agent_id.clone()))];
         // The agent has stopped all that it ran. A pending launch will still start when it returns.
         let mut processes = self.processes_on(agent_id, |_| true);

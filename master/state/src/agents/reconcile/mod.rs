@@ -136,7 +136,7 @@ pub fn compare(state: &State, registration: &Registration) -> Comparison {
         return Comparison::Refuse(refusal);
     }
     // The work directory identifies the agent, because an agent can discard its id. Frameworks were
-    // told that a gone agent's tasks have ended, so it must not return.
+    // told that a gone agent's tasks have ended, so it must not return by itself.
     if let Some(gone) = state.gone_agent_by_checkpoint(&registration.checkpoint_id) {
         let agent_id = gone.agent_id.clone();
         return Comparison::Refuse(RegistrationRefusal::Gone { agent_id });
@@ -287,7 +287,7 @@ fn compare_known(
     }
     // 2. Compare the resources. The agent's digest covers what it declares now, so rebase first.
     // After an earlier finding, the digests are expected to differ.
-    rebase(&mut agent, registration)?;
+    settled.extend(rebase(state, &mut agent, registration)?);
     if !is_regressed
         && found.is_empty()
         && !agent.confirmed().has_digest(registration.resources_digest)
@@ -316,6 +316,7 @@ fn compare_known(
     }
     agent.boot_counter = registration.boot_counter;
     agent.presence = Presence::Present;
+    agent.silence = None;
     agent.unavailable = unpack_unavailable(&agent, registration);
     if *agent.failed_disks != registration.failed_disks {
         agent.failed_disks = registration.failed_disks.clone().into();
@@ -385,17 +386,29 @@ fn operation_mismatch(known: &Agent, registration: &Registration) -> Option<Code
 
 /// Reapplies the agent's reservations and volumes to its newly declared resources. The agent's own
 /// reconfiguration policy decides whether they may change; this only checks that everything fits.
-fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), RegistrationRefusal> {
+/// Returns the pending orders that have failed because the machine has shrunk.
+fn rebase(
+    state: &State,
+    agent: &mut Agent,
+    registration: &Registration,
+) -> Result<Vec<Arc<OperationRecord>>, RegistrationRefusal> {
     let base = declared_resources(registration);
     if base == *agent.base {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let incompatible = |code: Code| RegistrationRefusal::Incompatible { reason: code.into() };
     let confirmed = apply_checkpointed(&base, &agent.confirmed().checkpointed())
         .map_err(|error| incompatible(Code::CheckpointMismatch(error)))?;
     agent.base = base.into();
-    match agent.refold(confirmed, &[]).first() {
-        None => Ok(()),
+    // An agent that is in step and declares less under its id has detected less. It fails the same
+    // orders.
+    let is_resized = state.level() >= level::HARDWARE_CHANGES
+        && registration.agent_id.is_some()
+        && registration.applied_seq == agent.confirmed_seq
+        && registration.boot_counter > agent.boot_counter;
+    let failed = agent.refold(confirmed, &[]);
+    match failed.first().filter(|_| !is_resized) {
+        None => Ok(failed),
         Some(it) => {
             let name = name(&it.operation).to_owned();
             Err(incompatible(Code::OrderDoesNotFit(it.operation_id.clone(), it.seq, name)))

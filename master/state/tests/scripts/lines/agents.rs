@@ -25,7 +25,7 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
     let agent_id = || AgentId::parse(line.words[1]).unwrap();
     let at = |name| timestamp(line.number(name, 0));
     Some(match line.words[0] {
-        "depart" => CommandKind::MarkAway { agents: agents_at(line) },
+        "depart" => CommandKind::MarkAway { agents: agents_at(line), since: Vec::new() },
         "forget" => CommandKind::Forget { agents: agents_at(line) },
         "return" => {
             CommandKind::MarkPresent { agent_id: agent_id(), epoch: line.number("epoch", 1) }
@@ -36,6 +36,7 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
             CommandKind::MarkUnreachable { agent_id: agent_id(), expected }
         }
         "unregister" => CommandKind::Unregister { agent_id: agent_id() },
+        "adopt-gone" => CommandKind::AdoptGone { agent_id: agent_id() },
         "mark-gone" => CommandKind::MarkGone { agent_id: agent_id() },
         "deactivate" => CommandKind::Deactivate { agent_id: agent_id() },
         "reactivate" => CommandKind::Reactivate { agent_id: agent_id() },

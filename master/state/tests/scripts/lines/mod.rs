@@ -355,6 +355,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
             resources: declares.into(),
+            shortfall: line.named.get("lacks").map(|text| list(text)).unwrap_or_default(),
             domain: line
                 .named
                 .get("region")

@@ -165,6 +165,7 @@ fn config(joined: &MasterFiles, port: u16, paths: &Paths, old: Table) -> Result<
     let inventory = Inventory {
         port,
         forward_to_leader: leader.contains_key("forward-to-leader"),
+        timeout_spans_elections: leader.contains_key("agent-timeout-spans-elections"),
         masters: [(host.clone(), u32::try_from(joined.id).map_err(|it| it.to_string())?)].into(),
         ..Inventory::default()
     };

@@ -18,6 +18,8 @@ pub(crate) enum BacklogItem {
     ReconcileTask(TaskId, Option<AgentId>),
     /// Reconciliation of an operation, with the agent that the framework named.
     ReconcileOperation(OperationId, Option<AgentId>),
+    /// The status of a running task whose disk has failed or recovered.
+    TaskHealth(TaskId),
     /// An unacknowledged task status.
     TaskStatus(TaskId),
     /// An unacknowledged terminal operation status.

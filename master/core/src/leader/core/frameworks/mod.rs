@@ -12,6 +12,7 @@ use std::time::Duration;
 use resources::types::id::{FrameworkId, StreamId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
+use resources::types::truncate;
 
 pub(crate) use self::backlog::{Backlog, BacklogItem};
 use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
@@ -323,6 +324,19 @@ impl Frameworks {
     pub(super) fn removal_ended(&mut self, framework_id: &FrameworkId) {
         self.removing.remove(framework_id);
     }
+}
+
+/// Returns the warning for a framework that has just been removed, if its timeout is the cause.
+pub(super) fn timeout_warning(state: &State, id: &FrameworkId, now: Timestamp) -> Option<Action> {
+    let framework = state.completed_frameworks().find(|it| it.id == *id)?;
+    let Connection::Absent(absence) = framework.connection else { return None };
+    let (name, timeout) = (truncate::text(&framework.info.name), framework.info.failover_timeout);
+    (now >= absence.deadline).then(|| {
+        Action::Warn(format!(
+            "framework {id} '{name}' did not subscribe within its failover timeout of \
+             {timeout:?}, so it is removed and its tasks are killed"
+        ))
+    })
 }
 
 fn is_subscribed(framework: &Framework) -> bool {

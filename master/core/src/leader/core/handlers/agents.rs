@@ -107,6 +107,7 @@ impl Core {
             self.backups.session_changed(&agent_id);
             let is_live = self.sessions.is_live(&agent_id);
             let since = last_seen.unwrap_or(now);
+            self.sessions.set_last_contact(&agent_id, (!is_live).then_some(since));
             let session = if is_live { Session::Live } else { Session::None { since } };
             self.liveness.update_agent(state.agent(&agent_id), &agent_id, session);
             let invalidated = self.offers.agent_changed(state, &agent_id, is_live);
@@ -134,6 +135,7 @@ impl Core {
         let is_live = self.sessions.is_live(agent_id);
         let session = if is_live { Session::Live } else { Session::None { since: now } };
         self.liveness.update_agent(state.agent(agent_id), agent_id, session);
+        self.disk_faults.agent_changed(state, agent_id, &mut self.frameworks);
         let invalidated = self.offers.agent_changed(state, agent_id, is_live);
         self.notify_rescinded(invalidated)
     }

@@ -8,6 +8,7 @@ use resources::types::id::{AgentId, FrameworkId, OperationId};
 use resources::types::time::Timestamp;
 
 use crate::leader::core::Core;
+use crate::leader::core::frameworks::timeout_warning;
 use crate::leader::types::event::{Action, WaiterId};
 use crate::leader::types::request::WaitError;
 use crate::leader::types::scheduler::SchedulerEvent;
@@ -64,7 +65,12 @@ impl Core {
         actions
     }
 
-    fn framework_removed(&mut self, state: &State, framework_id: &FrameworkId) -> Vec<Action> {
+    fn framework_removed(
+        &mut self,
+        state: &State,
+        framework_id: &FrameworkId,
+        now: Timestamp,
+    ) -> Vec<Action> {
         self.offers.framework_removed(framework_id);
         let acks = self.tasks.framework_removed(framework_id).into_iter();
         let acks = acks.filter(|_| state.defers_release());
@@ -73,6 +79,7 @@ impl Core {
         self.status_retries.remove_framework(framework_id);
         self.counts.by_framework.remove_mut(framework_id);
         actions.extend(self.frameworks.on_removed(framework_id));
+        actions.extend(timeout_warning(state, framework_id, now));
         actions
     }
 
@@ -113,7 +120,9 @@ impl Core {
                 actions
             }
             Change::FrameworkUpdated(framework_id) => self.framework_updated(state, &framework_id),
-            Change::FrameworkRemoved(framework_id) => self.framework_removed(state, &framework_id),
+            Change::FrameworkRemoved(framework_id) => {
+                self.framework_removed(state, &framework_id, now)
+            }
             Change::TaskUpdated(task) => {
                 self.counts.record_task_state(task.state);
                 Vec::new()

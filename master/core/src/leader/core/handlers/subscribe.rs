@@ -4,6 +4,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
+use resources::task::TaskState;
 use resources::types::id::{FrameworkId, StreamId, TaskId};
 use resources::types::time::Timestamp;
 
@@ -73,6 +74,7 @@ impl Core {
                 actions.extend(self.frameworks.attach_stream(framework, stream_id, now));
                 self.offers.framework_connected(state, framework);
                 actions.extend(self.resend_unacknowledged(state, framework, now));
+                self.disk_faults.subscribed(state, framework, &mut self.frameworks);
                 actions
             }
             // The scheduler disconnected meanwhile. The next check proposes its disconnection.
@@ -167,7 +169,7 @@ impl Core {
         let unrecorded = LazyCell::new(|| Unrecorded::new(state, framework, offers));
         let mut actions = Vec::new();
         for item in stream.backlog.take() {
-            let notice = match item {
+            let mut notice = match item {
                 BacklogItem::ReconcileTask(task_id, agent_id) => {
                     let known = framework.tasks.get(&task_id).map(|it| it.current_status(wall));
                     let status =
@@ -177,6 +179,10 @@ impl Core {
                 BacklogItem::ReconcileOperation(operation_id, agent_id) => {
                     let status = unrecorded.operation_status(&operation_id, agent_id.as_ref());
                     Some(Notice::Operation(status))
+                }
+                BacklogItem::TaskHealth(task_id) => {
+                    let status = framework.tasks.get(&task_id).map(|it| it.current_status(wall));
+                    status.filter(|it| it.state == TaskState::Running).map(Notice::Task)
                 }
                 BacklogItem::TaskStatus(task_id) => {
                     let stored = self.tasks.unacknowledged(framework_id, &task_id).cloned();
@@ -195,6 +201,9 @@ impl Core {
                     status.map(Notice::Operation)
                 }
             };
+            if let Some(Notice::Task(status)) = &mut notice {
+                self.disk_faults.mark(framework_id, status);
+            }
             actions.extend(notice.map(|notice| stream.notice(notice)));
         }
         actions

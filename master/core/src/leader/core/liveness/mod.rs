@@ -10,7 +10,7 @@
 mod removal_limit;
 mod timers;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use resources::types::id::AgentId;
@@ -23,7 +23,7 @@ use super::frameworks::propose;
 use super::sessions::{Pings, Sessions};
 use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::agents::activation::Activation;
-use crate::state::command::CommandKind;
+use crate::state::command::{CommandKind, level};
 use crate::state::{Agent, State};
 
 /// Maximum number of agents marked away by one command.
@@ -55,6 +55,8 @@ pub(crate) struct Liveness {
     away: Timers,
     /// Agents that are away in the state but have a live session.
     reconnected: BTreeSet<AgentId>,
+    /// Live sessions that count as closed, because a ping of this time is unanswered.
+    unanswered: BTreeMap<AgentId, Timestamp>,
     draining: BTreeSet<AgentId>,
     limiter: RemovalLimiter,
     /// A proposal that marks agents away is in flight.
@@ -80,6 +82,7 @@ impl Liveness {
             silent: Timers::default(),
             away: Timers::default(),
             reconnected: BTreeSet::new(),
+            unanswered: BTreeMap::new(),
             draining: BTreeSet::new(),
             limiter: RemovalLimiter::new(removal, ping_settings.interval),
             is_marking_away: false,
@@ -114,6 +117,8 @@ impl Liveness {
         session: Session,
     ) {
         let presence = agent.map(|agent| agent.presence);
+        let session =
+            self.unanswered.get(agent_id).map_or(session, |&since| Session::None { since });
         let is_live = session == Session::Live;
         match (session, presence.is_some_and(|presence| presence.is_present())) {
             (Session::None { since }, true) => {
@@ -169,7 +174,10 @@ impl Liveness {
             self.needs_sweep = false;
             self.sweep(state, sessions);
         }
-        let mut actions: Vec<Action> = self.propose_away(now).into_iter().collect();
+        if self.limiter.policy().spans_elections {
+            self.track_unanswered(state, sessions);
+        }
+        let mut actions: Vec<Action> = self.propose_away(state, now).into_iter().collect();
         actions.extend(self.propose_present(state));
         actions.extend(self.propose_unreachable(state, sessions, now));
         actions.extend(self.propose_drained(state));
@@ -197,28 +205,52 @@ impl Liveness {
         }
     }
 
+    /// The session of a host without power stays open for its whole timeout. Its deadline must be
+    /// in the log before then, or the next leader would start counting again.
+    fn track_unanswered(&mut self, state: &State, sessions: &Sessions) {
+        let current = sessions.unanswered().map(|(id, since)| (id.clone(), *since)).collect();
+        let earlier = std::mem::replace(&mut self.unanswered, current);
+        let all = earlier.keys().chain(self.unanswered.keys());
+        let changed = all.filter(|id| earlier.get(*id) != self.unanswered.get(*id));
+        for agent_id in Vec::from_iter(changed.filter(|id| sessions.is_live(id)).cloned()) {
+            self.update_agent(state.agent(&agent_id), &agent_id, Session::Live);
+        }
+    }
+
+    /// Returns the time for an agent that this leader has not seen. Once half of the agents have
+    /// found the leader, the election no longer explains the silence of the others.
+    fn time_to_reregister(&self, state: &State) -> Duration {
+        let is_found = self.limiter.policy().spans_elections
+            && self.seen.len() * 2 >= state.counted_agents().count();
+        let usual = self.ping_settings.timeout().min(self.reregister_timeout);
+        if is_found { usual } else { self.reregister_timeout }
+    }
+
     /// Proposes to mark away the agents that have been silent for a whole ping timeout.
-    fn propose_away(&mut self, now: Timestamp) -> Option<Action> {
+    fn propose_away(&mut self, state: &State, now: Timestamp) -> Option<Action> {
         if self.is_marking_away {
             return None;
         }
         let timeout = self.ping_settings.interval;
         let silent = self.silent.iter().take_while(|(since, _)| now.since(*since) >= timeout);
-        let silent = silent.take(AWAY_PER_COMMAND_MAX);
-        let deadlines = silent.map(|(since, agent_id)| {
+        let silent = Vec::from_iter(silent.take(AWAY_PER_COMMAND_MAX));
+        if silent.is_empty() {
+            return None;
+        }
+        let time_to_reregister = self.time_to_reregister(state);
+        let deadlines = silent.iter().map(|&(since, agent_id)| {
             let deadline = if self.seen.contains(agent_id) {
                 since + self.ping_settings.timeout()
             } else {
-                self.began_at + self.reregister_timeout
+                self.began_at + time_to_reregister
             };
             (agent_id.clone(), deadline)
         });
         let agents: Vec<(AgentId, Timestamp)> = deadlines.collect();
-        if agents.is_empty() {
-            return None;
-        }
+        let is_logged = state.level() >= level::ABSENCES;
+        let since = silent.iter().filter(|_| is_logged).map(|(since, _)| *since).collect();
         self.is_marking_away = true;
-        Some(propose(Origin::MarkAway, CommandKind::MarkAway { agents }))
+        Some(propose(Origin::MarkAway, CommandKind::MarkAway { agents, since }))
     }
 
     /// Proposes the return of agents that reconnected before `MarkAway` was applied.
@@ -280,7 +312,8 @@ impl Liveness {
         let silent = self.silent.iter().filter(|(_, agent_id)| self.seen.contains(*agent_id));
         let silent =
             silent.take_while(|(since, _)| *since + self.ping_settings.timeout() <= horizon);
-        silent.count() + sessions.count_failing(now)
+        silent.count()
+            + sessions.failing(now).filter(|id| !self.unanswered.contains_key(*id)).count()
     }
 
     /// Proposes to complete the drain of agents that no longer run anything.
@@ -318,7 +351,8 @@ pub(crate) enum Session {
 
 impl Pings {
     /// Returns the silence after which an agent that this leader has seen is unreachable.
-    pub(crate) fn timeout(self) -> Duration {
+    #[must_use]
+    pub fn timeout(self) -> Duration {
         self.interval.saturating_mul(self.missed_max.max(1))
     }
 }

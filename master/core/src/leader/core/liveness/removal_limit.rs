@@ -37,11 +37,13 @@ pub struct RemovalPolicy {
     pub limit: Share,
     /// `--agent-removal-rate-limit`.
     pub rate: Option<Rate>,
+    /// `--agent-timeout-spans-elections`.
+    pub spans_elections: bool,
 }
 
 impl Default for RemovalPolicy {
     fn default() -> Self {
-        Self { limit: Share::ALL, rate: None }
+        Self { limit: Share::ALL, rate: None, spans_elections: false }
     }
 }
 
@@ -80,7 +82,7 @@ impl RemovalLimiter {
     /// Decides how many agents may be marked, given the losses expected in the next window and the
     /// number of registered agents.
     pub(super) fn check(&mut self, now: Timestamp, losses: usize, counted: usize) -> Verdict {
-        let RemovalPolicy { limit, rate } = self.policy;
+        let RemovalPolicy { limit, rate, .. } = self.policy;
         let retention = rate.map_or(self.window, |rate| rate.per.max(self.window));
         while self.marked.front().is_some_and(|at| now.since(*at) >= retention) {
             self.marked.pop_front();
@@ -132,7 +134,7 @@ mod tests {
     fn limiter(limit: u32, rate: Option<(usize, u64)>) -> RemovalLimiter {
         let rate = rate.map(|(count, per)| Rate { count, per: Duration::from_secs(per) });
         RemovalLimiter::new(
-            RemovalPolicy { limit: Share(limit * 10_000), rate },
+            RemovalPolicy { limit: Share(limit * 10_000), rate, spans_elections: false },
             Duration::from_secs(15),
         )
     }

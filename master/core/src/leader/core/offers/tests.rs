@@ -96,6 +96,7 @@ fn registration(number: usize) -> Registration {
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
             resources: declared.iter().cloned().collect(),
+            shortfall: Vec::new(),
             domain: None,
         },
         applied_seq: Seq(0),

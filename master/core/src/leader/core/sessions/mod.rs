@@ -193,6 +193,7 @@ impl Sessions {
                 self.live.remove(&live.agent_id);
                 self.views.live.remove(&live.agent_id);
                 self.views.usage.remove(&live.agent_id);
+                self.views.contacts.unanswered.remove(&live.agent_id);
                 // The connection of a silent agent may time out long after its silence began.
                 let silent_since = (live.missed_pings > 0).then_some(live.last_seen);
                 self.liveness_changes.insert(live.agent_id, silent_since);
@@ -213,6 +214,7 @@ impl Sessions {
         self.by_ping_time.clear();
         self.views.live = Trie::default();
         self.views.usage = Trie::default();
+        self.views.contacts.unanswered = Trie::default();
         let disconnected = std::mem::take(&mut self.live).into_keys();
         self.liveness_changes.extend(disconnected.map(|agent_id| (agent_id, None)));
         self.registering.clear();
@@ -227,6 +229,7 @@ impl Sessions {
     /// Clears the set of agents seen in this term.
     pub(super) fn clear_registered(&mut self) {
         self.views.registered = Trie::default();
+        self.views.contacts.closed = Trie::default();
         self.views.are_deletions_paused = false;
         self.deadlines = Deadlines::default();
         self.revision += 1;
@@ -266,8 +269,11 @@ impl Sessions {
             let is_open = self.is_open(id);
             return MessageOutcome::Done(if is_open { vec![self.close(id)] } else { Vec::new() });
         };
-        live.missed_pings = 0;
         let agent_id = live.agent_id.clone();
+        if std::mem::take(&mut live.missed_pings) > 1 {
+            self.views.contacts.unanswered.remove(&agent_id);
+            self.revision += 1;
+        }
         MessageOutcome::Done(match message {
             // The core passes these to their own handlers.
             AgentMessage::Register(_) | AgentMessage::Heartbeat(_) => vec![self.close(id)],

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use agent_protocol::message::MasterMessage;
+use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
 use super::{LiveSession, Sessions};
@@ -48,6 +49,9 @@ impl Sessions {
             }
             if live.missed_pings == 0 {
                 live.last_seen = now;
+            } else if live.missed_pings == 1 {
+                self.views.contacts.unanswered.insert(live.agent_id.clone(), live.last_seen);
+                self.revision += 1;
             }
             live.pinged_at = now;
             live.missed_pings += 1;
@@ -55,6 +59,22 @@ impl Sessions {
             actions.push(live.ping(id, MasterMessage::Ping));
         }
         actions
+    }
+
+    /// Publishes the last contact with an agent whose session has ended, or that it is back.
+    pub(crate) fn set_last_contact(&mut self, agent_id: &AgentId, at: Option<Timestamp>) {
+        self.views.contacts.unanswered.remove(agent_id);
+        if let Some(at) = at {
+            self.views.contacts.closed.insert(agent_id.clone(), at);
+        } else {
+            self.views.contacts.closed.remove(agent_id);
+        }
+        self.revision += 1;
+    }
+
+    /// Returns the live agents whose answer to a ping is overdue, with the time of that ping.
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = (&AgentId, &Timestamp)> {
+        self.views.contacts.unanswered.iter()
     }
 
     /// Sends the masters' addresses to every live agent when they have changed.
@@ -68,15 +88,15 @@ impl Sessions {
         live.map(|(id, live)| live.ping(id, MasterMessage::Masters(self.masters.clone()))).collect()
     }
 
-    /// Counts the sessions that will close at their next ping unless they answer. Scans all
-    /// sessions.
-    pub(crate) fn count_failing(&self, now: Timestamp) -> usize {
+    /// Returns the agents whose sessions will close at their next ping unless they answer. Scans
+    /// all sessions.
+    pub(crate) fn failing(&self, now: Timestamp) -> impl Iterator<Item = &AgentId> {
         let live = self.by_id.values().filter_map(|session| session.live.as_ref());
         // A ping that was sent just now cannot have been answered yet.
-        live.filter(|live| {
+        live.filter(move |live| {
             live.missed_pings >= self.ping_settings.missed_max && live.last_seen < now
         })
-        .count()
+        .map(|live| &live.agent_id)
     }
 }
 
@@ -85,7 +105,7 @@ pub(super) mod tests {
     use std::collections::BTreeMap;
 
     use agent_protocol::message::AgentMessage;
-    use resources::types::id::{AgentId, Seq};
+    use resources::types::id::Seq;
 
     use super::*;
     use crate::leader::core::sessions::MessageOutcome;

@@ -305,11 +305,14 @@ impl Sessions {
     }
 }
 
-/// Brings the failed disks and the unavailable volumes into the form that the state keeps.
+/// Brings failed disks, unavailable volumes and the shortfall into the form that the state keeps.
 fn normalize_disks(state: &State, registration: &mut Registration) {
     if state.level() < level::FAILED_DISKS {
         // An older master would ignore them. Their volumes are still listed as unavailable.
         registration.failed_disks.clear();
+    }
+    if state.level() < level::HARDWARE_CHANGES {
+        registration.info.shortfall.clear();
     }
     registration.unavailable.sort_by_key(volume_name);
 }

@@ -167,7 +167,11 @@ pub(crate) fn many_tasks() -> [View; 3] {
     accept(&mut state, 6, &framework_id, (0..600).map(launched).collect());
     let after_launch = view_of(&state);
     let (agent_id, deadline) = (AgentId::parse("c-S0").unwrap(), Timestamp::from_nanos(8));
-    apply(&mut state, 7, CommandKind::MarkAway { agents: vec![(agent_id.clone(), deadline)] });
+    apply(
+        &mut state,
+        7,
+        CommandKind::MarkAway { agents: vec![(agent_id.clone(), deadline)], since: Vec::new() },
+    );
     let Presence::Away(expected) = state.agent(&agent_id).unwrap().presence else { panic!("here") };
     apply(&mut state, 8, CommandKind::MarkUnreachable { agent_id, expected });
     let unreachable = view_of(&state);

@@ -51,6 +51,9 @@ fn view_of(state: &State) -> View {
         registered: Trie::default(),
         usage: Trie::default(),
         are_deletions_paused: false,
+        wall: state.clock(),
+        agent_timeout: std::time::Duration::from_secs(75),
+        contacts: Default::default(),
         identity: MasterIdentity {
             id: MasterId(1),
             advertise: "127.0.0.1:5050".to_owned(),
@@ -87,6 +90,7 @@ fn state() -> State {
             version: "1.11.0".to_owned(),
             attributes: parse::attributes("rack:r1;level:3;ids:[1-2,4-5]").unwrap(),
             resources: resources.iter().cloned().collect(),
+            shortfall: Vec::new(),
             domain: None,
         },
         applied_seq: Seq(0),

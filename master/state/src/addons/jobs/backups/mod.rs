@@ -22,6 +22,7 @@
 //! - `round.rs`: groups the backups that are taken together
 //! - `proof.rs`: has another agent read a backup
 //! - `probe.rs`: tests a target before a backup needs it
+//! - `returned.rs`: the outdated copies of an agent that was gone
 //! - `keep.rs`: chooses a copy after a recovery or replacement
 //! - `clone.rs`: creates a service from backups
 //! - `group.rs`: takes all instances of a service back together
@@ -40,6 +41,7 @@ mod progress;
 mod proof;
 mod rescan;
 pub mod retention;
+mod returned;
 mod round;
 mod start;
 mod switch;

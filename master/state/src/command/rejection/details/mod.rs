@@ -378,7 +378,8 @@ const fn safeguard_hint(guard: SafeguardKind) -> &'static str {
         SafeguardKind::Protected => "Remove the protection first, with `holdfast volume unprotect`",
         SafeguardKind::Moving => "Wait for the move or cancel it; see `holdfast move list`",
         SafeguardKind::Moved => {
-            "Use the current copy; moving it back to this agent destroys the copy here"
+            "A newer copy exists, and moving it back destroys this one. While the newer one is \
+             absent or unavailable, the trash keeps this one; `holdfast doctor` has the steps"
         }
         SafeguardKind::Trashed => "Take it out of the trash first, with `holdfast volume restore`",
     }
