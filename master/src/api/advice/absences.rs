@@ -138,7 +138,8 @@ mod tests {
             (Presence::Unregistered { at: at(100) }, Some(990), Brief),
         ] {
             (agent.presence, agent.activation) = (presence, Activation::Active);
-            agent.silence = awaited_from.map(|it| Silence { since: at(100), awaited_from: at(it) });
+            agent.absences.silence =
+                awaited_from.map(|it| Silence { since: at(100), awaited_from: at(it) });
             assert_eq!(render(&view, &agent).unwrap().kind, expected, "{presence}");
             assert_eq!(view.awaits(&agent), expected == Brief, "{presence}");
             let drain = Drain { max_grace: None, mark_gone: false, since: at(400) };

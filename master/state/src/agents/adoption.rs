@@ -130,6 +130,7 @@ impl State {
         self.remove_gone(&gone);
         self.agents.by_checkpoint.insert(gone.checkpoint_id.clone(), agent_id.clone());
         self.agents.by_id.insert(agent_id.clone(), Arc::new(agent));
+        self.begin_silence(now, agent_id, now.clock);
         let change = Effect::Change(Change::AgentUpdated(agent_id.clone()));
         Ok((Response::Done, vec![change, Effect::CapacityChanged(agent_id.clone())]))
     }

@@ -50,7 +50,7 @@ use resources::types::time::Timestamp;
 use self::activation::Activation;
 use self::gc::ForgottenAgent;
 use self::gone::GoneAgent;
-use self::presence::{Presence, Silence};
+use self::presence::{Absences, Presence};
 use self::reconcile::{Comparison, DiskState, IdChange, Reregistration, compare, stop_unwanted};
 pub use self::sync_status::{AgentStatus, Divergence, Regression};
 use self::tokens::{RotationStep, Token};
@@ -94,10 +94,8 @@ pub struct Agent {
     pub status: AgentStatus,
     /// Whether the agent is reachable.
     pub presence: Presence,
-    /// Number of times that the agent has been away.
-    pub absences: u64,
-    /// Set while it is not present, from `level::ABSENCES` on.
-    pub silence: Option<Silence>,
+    /// The number of its absences, and the times of the current one.
+    pub absences: Shared<Absences>,
     /// Whether the agent is active, deactivated or draining.
     pub activation: Activation,
     /// Wall time of the first registration, for display.
@@ -178,8 +176,7 @@ impl Agent {
             info: Arc::new(info.clone()),
             status: AgentStatus::Registered,
             presence: Presence::Present,
-            absences: 0,
-            silence: None,
+            absences: Shared::default(),
             activation: Activation::Active,
             registered_at: now.wall,
             reregistered_at: None,

@@ -18,6 +18,7 @@ use crate::agents::Agent;
 use crate::agents::adoption::Retained;
 use crate::agents::gc::ForgottenAgent;
 use crate::agents::gone::GoneAgent;
+use crate::agents::presence::Absences;
 use crate::frameworks::tasks::{Executor, Stopping, StoppingTable};
 use crate::operations::OperationRecord;
 use crate::operations::transactions::TransactionRecord;
@@ -381,8 +382,7 @@ impl PartialAgent {
             info: row.info,
             status: row.status,
             presence: row.presence,
-            absences: row.absences,
-            silence: row.silence,
+            absences: Absences { count: row.absences, silence: row.silence }.into(),
             activation: row.activation,
             registered_at: row.registered_at,
             reregistered_at: row.reregistered_at,

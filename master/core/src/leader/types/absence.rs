@@ -89,7 +89,10 @@ impl View {
             // The limit on removals may keep it from becoming unreachable at its deadline.
             Presence::Away(away) => {
                 let logged = away.deadline.since(self.now);
-                (AbsenceCause::Disconnected, agent.silence.map_or(logged, |_| logged.max(left)))
+                (
+                    AbsenceCause::Disconnected,
+                    agent.absences.silence.map_or(logged, |_| logged.max(left)),
+                )
             }
             Presence::Present | Presence::Unreachable { .. } => (AbsenceCause::Disconnected, left),
             Presence::Unregistered { .. } => (AbsenceCause::Shutdown, left),
@@ -102,7 +105,7 @@ impl View {
 
     /// Returns the wall time of the last contact, and for how long the agent has been expected.
     fn silence(&self, agent: &Agent) -> (Timestamp, Duration) {
-        if let Some(silence) = agent.silence {
+        if let Some(silence) = agent.absences.silence {
             return (silence.since, self.now.since(silence.awaited_from));
         }
         let of_clock = |at: Timestamp| {

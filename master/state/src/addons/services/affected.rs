@@ -74,7 +74,6 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
         id: _,
         principal: _,
         absences: _,
-        silence: _,
         registered_at: _,
         reregistered_at: _,
         base: _,

@@ -18,6 +18,15 @@ use crate::frameworks::tasks::dedup_capacity_changes;
 pub use crate::values::{Away, Presence};
 use crate::{Moment, State};
 
+/// The rarely changed record of an agent's absences.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Absences {
+    /// Number of times that the agent has been away.
+    pub count: u64,
+    /// Set while it is not present, from `level::ABSENCES` on.
+    pub silence: Option<Silence>,
+}
+
 /// The times of an agent's current absence, through all changes of its [`Presence`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
@@ -45,7 +54,7 @@ impl State {
         if self.level >= level::ABSENCES
             && let Some(agent) = self.agent_mut(agent_id)
         {
-            agent.silence.get_or_insert(Silence { since, awaited_from: from });
+            agent.absences.silence.get_or_insert(Silence { since, awaited_from: from });
         }
     }
 
@@ -53,8 +62,9 @@ impl State {
     /// end of its maintenance until its next registration.
     pub(crate) fn end_planned_absence(&mut self, agent_id: &AgentId) {
         let now = self.clock();
-        if self.agent(agent_id).is_some_and(|it| it.silence.is_some())
-            && let Some(silence) = self.agent_mut(agent_id).and_then(|it| it.silence.as_mut())
+        if self.agent(agent_id).is_some_and(|it| it.absences.silence.is_some())
+            && let Some(silence) =
+                self.agent_mut(agent_id).and_then(|it| it.absences.silence.as_mut())
         {
             silence.awaited_from = now;
         }
@@ -74,8 +84,8 @@ impl State {
                 continue;
             }
             let agent = self.agent_mut(agent_id).expect("looked up above");
-            agent.absences += 1;
-            let (epoch, since, deadline) = (agent.absences, now.clock, *deadline);
+            agent.absences.count += 1;
+            let (epoch, since, deadline) = (agent.absences.count, now.clock, *deadline);
             agent.presence = Presence::Away(Away { epoch, since, deadline });
             self.begin_silence(now, agent_id, silent_since.get(position).copied().unwrap_or(since));
             effects.push(Effect::Change(Change::AgentAway(agent_id.clone())));
@@ -95,7 +105,7 @@ impl State {
         }
         let agent = self.agent_mut(agent_id).expect("looked up above");
         let previous = std::mem::take(&mut agent.presence);
-        agent.silence = None;
+        agent.absences.silence = None;
         (Response::Done, vec![Effect::Change(Change::AgentReturned(agent_id.clone(), previous))])
     }
 

@@ -316,7 +316,7 @@ fn compare_known(
     }
     agent.boot_counter = registration.boot_counter;
     agent.presence = Presence::Present;
-    agent.silence = None;
+    agent.absences.silence = None;
     agent.unavailable = unpack_unavailable(&agent, registration);
     if *agent.failed_disks != registration.failed_disks {
         agent.failed_disks = registration.failed_disks.clone().into();
