@@ -48,12 +48,16 @@ def ask(
 
 
 def at_leader(
-    masters: list[Json], path: str, body: Json | None = None, headers: Json | None = None
+    masters: list[Json],
+    path: str,
+    body: Json | None = None,
+    headers: Json | None = None,
+    timeout: float = 5,
 ) -> Any:
     """The first successful response of any master."""
 
     def answers() -> list[Any]:
-        tried = (ask(master, path, body, headers) for master in masters)
+        tried = (ask(master, path, body, headers, timeout) for master in masters)
         return next(([answer] for answer in tried if answer is not None), [])
 
     return until(f"an answer to {path}", answers)[0]
