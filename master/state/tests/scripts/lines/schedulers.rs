@@ -163,7 +163,7 @@ fn status(line: &Line<'_>, uuid: Option<UpdateId>) -> StatusUpdate {
         status: TaskStatus {
             task_id: task_id(line.words[3]),
             state: reported,
-            agent_id: None,
+            agent_id: line.named.get("agent").map(|id| AgentId::parse(*id).unwrap()),
             executor_id: None,
             source: StatusSource::Executor,
             reason: None,
