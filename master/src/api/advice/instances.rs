@@ -65,6 +65,11 @@ pub(super) fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step>
         {
             final_pass(adviser, job.id)
         }
+        Reason::AgentGone(id) => {
+            let gone = adviser.view.state.gone_agent(id);
+            let adopt = gone.and_then(|it| adviser.app.returns.step(it));
+            adopt.into_iter().chain(adviser.on(service, |it| it.steps(*index, reason))).collect()
+        }
         _ => adviser.on(service, |it| it.steps(*index, reason)),
     }
 }

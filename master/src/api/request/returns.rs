@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use resources::types::id::CheckpointId;
-use schema::{Action, Remedy, RemedyTopic};
+use schema::{Action, Remedy, RemedyTopic, Step};
 use tokio::time::Instant;
 
 use crate::auth::Viewer;
 use crate::state::State;
+use crate::state::agents::gone::GoneAgent;
 use crate::state::reservations::safeguards::volume_name;
 
 /// A service manager restarts a refused agent far more often.
@@ -29,7 +30,12 @@ impl Returns {
         calls.extend(is_gone.then(|| (id.clone(), Instant::now())));
     }
 
-    /// The step is manual, because a script must not readmit a host that an operator has removed.
+    /// Returns the step that takes a gone agent back, if it has called recently.
+    pub(crate) fn step(&self, gone: &GoneAgent) -> Option<Step> {
+        let at = *self.0.lock().get(&gone.checkpoint_id)?;
+        (at.elapsed() < RETENTION).then(|| adopt(gone))
+    }
+
     pub(crate) fn remedies(&self, state: &State, viewer: &Viewer<'_>) -> Vec<Remedy> {
         let mut calls = self.0.lock();
         calls.retain(|_, at| at.elapsed() < RETENTION);
@@ -42,13 +48,18 @@ impl Returns {
             first.first()?;
             let more = if names.next().is_some() { " and more" } else { "" };
             let (id, host) = (&gone.agent_id, &gone.info.hostname);
-            let step = Action::Manual.step(format!(
-                "if you trust {host}, run `holdfast agent adopt {id}` and start its agent; \
-                 otherwise disable that agent"
-            ));
             let detail = format!("{host}, and had the volumes {}{more}", first.join(", "));
-            Some(Remedy::new(RemedyTopic::Other, id, vec![step]).because(detail))
+            Some(Remedy::new(RemedyTopic::Other, id, vec![adopt(gone)]).because(detail))
         });
         remedies.take(LISTED_MAX).collect()
     }
+}
+
+/// The step is manual, because a script must not readmit a host that an operator has removed.
+fn adopt(gone: &GoneAgent) -> Step {
+    let (id, host) = (&gone.agent_id, &gone.info.hostname);
+    Action::Manual.step(format!(
+        "if you trust {host}, run `holdfast agent adopt {id}` and start its agent; otherwise \
+         disable that agent"
+    ))
 }
