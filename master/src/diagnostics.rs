@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use resources::cluster::capability::Features;
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::task::TaskState;
 use resources::types::time::Timestamp;
 use schema::{
     AgentDisk, BackupHealth, Certificate, Diagnostics, FailedResize, UnauthorizedService, build,
@@ -271,6 +272,8 @@ pub(crate) fn crashing_instances(state: &State, service: &Service) -> Vec<String
             && index < service.desired()
             && revision == service.target(index).0
             && task.kill.is_none()
+            // Maintenance, or the shutdown or removal of its agent, has ended it.
+            && !matches!(task.state, TaskState::Gone | TaskState::GoneByOperator)
             && age(task.launched_at) < RECENT
         {
             let end = task.status().map_or(task.launched_at, |status| status.at);
