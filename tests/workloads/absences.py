@@ -121,8 +121,10 @@ class Absences(SharedHost):
         self.ledger.check()
         holdfast(f"reservation delete {extra} --yes")
         self.check_return()
-        after = self.agent()["resources"]
-        require(after["cpus"] == 1 and after["disk"] > before["disk"], f"{before} became {after}")
+        require(self.agent()["resources"]["disk"] > before["disk"], self.agent())
+        # The listed total includes the shortfall until the agent's next start.
+        self.run_on(self.host, "systemctl restart holdfast-agent")
+        until(lambda: require(self.agent().get("resources", {}).get("cpus") == 1, self.agent()))
 
     def mark_gone(self) -> None:
         self.power_off()
