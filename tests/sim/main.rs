@@ -107,7 +107,7 @@ fn database() {
 /// Runs a few seeds that together have each kind of absence and of return.
 #[test]
 fn absences() {
-    let runs = seeds::run([0].map(|it| routine::FIRST_ABSENCE_SEED + it), 1);
+    let runs = seeds::run([3, 6, 21, 41, 43].map(|it| routine::FIRST_ABSENCE_SEED + it), 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_ABSENCES);
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent::EmulatedEvent;
-use agent_protocol::message::{Fence, OrderResult};
+use agent_protocol::message::{Fence, OrderResult, Registration};
 use resources::types::id::{OperationId, Seq, Term};
 
 use crate::checks::Violation;
@@ -93,10 +93,11 @@ impl Observations {
     }
 
     /// Forgets the orders that the masters have not confirmed, which the agent executes again.
-    pub(crate) fn record_reinstall(&mut self, agent: u64, confirmed: Seq) {
+    pub(crate) fn record_reinstall(&mut self, agent: u64, record: &Registration) {
+        let confirmed = record.applied_seq;
         let observed = self.agents.entry(agent).or_default();
         observed.completed.retain(|seq, _| *seq <= confirmed);
-        observed.reported = None;
+        (observed.reported, observed.fence) = (None, record.fence.clone());
         self.count(format!("a{agent} is reinstalled at order {confirmed}"), "reinstalls");
     }
 

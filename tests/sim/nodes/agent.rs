@@ -113,7 +113,7 @@ impl Machine {
         let Some(record) = record else { return Ok(()) };
         let file = SimulatedMachine::rebuilt_file(&record, tempfile::tempdir().unwrap().path())?;
         self.disk.restore_image(BTreeMap::from([(CHECKPOINT.into(), file)]));
-        observations.record_reinstall(self.id, record.registration.applied_seq);
+        observations.record_reinstall(self.id, &record.registration);
         Ok(())
     }
 
