@@ -127,7 +127,7 @@ class SharedHost(Deployment):
             installed.mount_disk(host, at=disk)
 
     def run_on(self, host: str, command: str) -> None:
-        if self.disk == PATH_DISK and command == "systemctl enable --now holdfast-agent":
+        if self.disk == PATH_DISK and "enable --now holdfast-agent" in command:
             self.declare_disk(host)
             with Path("/run/hosts", host, "etc/holdfast/agent.toml").open("a") as file:
                 file.write('resources = "file:///etc/holdfast/disks.json"\n')
@@ -148,6 +148,9 @@ class SharedHost(Deployment):
         self.ledger = Ledger(self.masters, *[f"--disk={self.disk}"] * (self.disk == PATH_DISK))
         self.declared = Declared()
         self.owners = self.postgres, self.ledger, self.declared
+        roles = Path(f"/run/hosts/{self.host}{self.disk}/volumes/roles")
+        stored = {it.name for it in roles.glob("*/*")}
+        require(stored == {it.volume for it in self.owners}, f"the data disk has {stored}")
         holdfast(f"agent reactivate {self.spare} --wait")
         until(lambda: holdfast("backup create postgres-0 --wait"))
         self.check_owners()

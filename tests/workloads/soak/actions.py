@@ -239,7 +239,10 @@ class Step:
         return self.outage(self.host, hosts.power_off, hosts.power_on)
 
     def owners_host(self) -> str:
-        return self.one_of(self.host, self.host, self.cluster.keeper.latest().host)
+        """Prefers a host without a fault, because a second outage would be skipped."""
+        first = self.one_of(self.host, self.host, self.cluster.keeper.latest().host)
+        others = (run.host for run in self.journal.latest.values())
+        return min(first, *others, key=self.cluster.faulty_hosts.__contains__)
 
     @action(3)
     def reinstall(self):
