@@ -57,7 +57,7 @@ impl Absence {
     pub fn describe(&self, now: f64) -> String {
         let state = match (self.cause, self.kind) {
             (AbsenceCause::Maintenance, _) => "in maintenance",
-            (AbsenceCause::Drain, _) => "drained",
+            (AbsenceCause::Drain, _) => "in a drain",
             (AbsenceCause::Shutdown, AbsenceKind::Lost) => "shut down",
             (_, AbsenceKind::Lost) => "lost",
             (_, AbsenceKind::Brief | AbsenceKind::Planned) => "briefly away",

@@ -145,7 +145,7 @@ mod tests {
             let drain = Drain { max_grace: None, mark_gone: false, since: at(400) };
             agent.activation = Activation::Drained(drain);
             let drained = render(&view, &agent).unwrap();
-            assert_eq!((drained.kind, &*drained.describe(1e3)), (Planned, "drained for 10 min"));
+            assert_eq!((drained.kind, &*drained.describe(1e3)), (Planned, "in a drain for 10 min"));
             assert!(view.awaits(&agent));
         }
     }

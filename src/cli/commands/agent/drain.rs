@@ -92,7 +92,11 @@ impl Drain {
         } else {
             format!("Drain agent {id} and kill its {}?", human::count(agent.tasks, "task"))
         };
-        mutation.confirm(self.yes, &question)?;
+        let mut only_copies = String::new();
+        if self.mark_gone && !self.move_volumes {
+            only_copies = super::lifecycle::warn_of_only_copies(client, &agent).await;
+        }
+        mutation.confirm(self.yes, &(only_copies + &question))?;
         let deadline = Instant::now() + mutation.timeout();
         // Mesos' call has neither option, but it also works while the masters are being upgraded.
         let has_options = self.move_volumes || self.force;

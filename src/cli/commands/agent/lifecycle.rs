@@ -137,7 +137,7 @@ pub(super) fn describe_loss(agent: &Agent) -> String {
 
 /// Warns of each volume that has no usable copy elsewhere, those of services first. Returns a
 /// sentence for the start of the prompt, or nothing if there is no such volume.
-async fn warn_of_only_copies(client: &mut Client, agent: &Agent) -> String {
+pub(super) async fn warn_of_only_copies(client: &mut Client, agent: &Agent) -> String {
     let all = routes::list_volumes().query([("agent_id", agent.id.as_str())]);
     let (verb, mut volumes) = if let Ok(it) = client.list(all.clone().flag(ONLY_COPY, true)).await {
         ("has", it.value)
