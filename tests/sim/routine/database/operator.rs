@@ -276,16 +276,19 @@ impl<'a> Administrator<'a> {
             // A finished drain is no fault, so no advice ends it.
             let view = self.operator.leader_view().await.1;
             self.operator.reactivate_all(&view.state).await?;
-            self.remove_dead_in_drain(&view.state).await?;
+            self.remove_dead(&view.state).await?;
         }
     }
 
-    /// The drain of a dead machine never ends, so its absence stays planned, and gets no advice.
-    async fn remove_dead_in_drain(&mut self, state: &State) -> Result<(), Violation> {
-        for agent in state.agents().filter(|it| matches!(it.activation, Activation::Draining(_))) {
+    /// Removes the dead machines that `doctor` leaves to the operator: one whose drain never ends,
+    /// and one with the only copy of a member that was scaled away.
+    async fn remove_dead(&mut self, state: &State) -> Result<(), Violation> {
+        for agent in state.agents() {
+            let is_unadvised = matches!(agent.activation, Activation::Draining(_))
+                || self.is_whole() && !state.only_copies(agent).is_empty();
             let repair = self.operator.broken.get(&machine_number(&agent.info.hostname));
-            let step = Action::MarkGone { agent: agent.id.to_string() }.step("end its drain");
-            if repair == Some(&Repair::Never) && self.harm(&step).is_none() {
+            let step = Action::MarkGone { agent: agent.id.to_string() }.step("remove it");
+            if is_unadvised && repair == Some(&Repair::Never) && self.harm(&step).is_none() {
                 self.operator.follow(&step).await?;
             }
         }
