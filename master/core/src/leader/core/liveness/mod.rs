@@ -226,6 +226,14 @@ impl Liveness {
         if is_found { usual } else { self.reregister_timeout }
     }
 
+    /// The next leader continues at the cluster time of the last entry. While a deadline runs, an
+    /// idle cluster therefore logs a command without agents.
+    fn must_log_time(&self, state: &State, now: Timestamp) -> bool {
+        self.limiter.policy().spans_elections
+            && now.since(state.clock()) >= self.ping_settings.interval / 3
+            && self.away.iter().any(|(deadline, _)| deadline > now)
+    }
+
     /// Proposes to mark away the agents that have been silent for a whole ping timeout.
     fn propose_away(&mut self, state: &State, now: Timestamp) -> Option<Action> {
         if self.is_marking_away {
@@ -234,7 +242,7 @@ impl Liveness {
         let timeout = self.ping_settings.interval;
         let silent = self.silent.iter().take_while(|(since, _)| now.since(*since) >= timeout);
         let silent = Vec::from_iter(silent.take(AWAY_PER_COMMAND_MAX));
-        if silent.is_empty() {
+        if silent.is_empty() && !self.must_log_time(state, now) {
             return None;
         }
         let time_to_reregister = self.time_to_reregister(state);
