@@ -40,6 +40,16 @@ pub(super) fn owner(work_dir: &Path) -> Option<String> {
     Some(format!("{} {}", read_id_file(work_dir).ok()??, work_dir.display()))
 }
 
+/// Returns whether a supervisor's [`owner`] is this agent. An agent that was rebuilt under another
+/// path also owns the tasks of its lost work directory, which use the same volumes.
+fn is_own(own: &str, recorded: &str) -> bool {
+    let is_predecessor = |(id, path): (&str, &str)| {
+        own.split(' ').next() == Some(id)
+            && read_id_file(Path::new(path)).is_ok_and(|it| it.as_deref() != Some(id))
+    };
+    own == recorded || recorded.split_once(' ').is_some_and(is_predecessor)
+}
+
 /// A running supervisor.
 struct Supervisor {
     pid: u32,
@@ -118,7 +128,8 @@ pub(crate) fn stop_all_except(
     containers.retain(|it| !kept.contains(it.as_str()));
     let mut supervisors = Supervisor::all(work_dir);
     supervisors.retain(|container, it| {
-        if owner.is_some() && process::variable(it.pid, OWNER_VARIABLE) == owner {
+        let recorded = process::variable(it.pid, OWNER_VARIABLE);
+        if owner.as_ref().zip(recorded).is_some_and(|(own, it)| is_own(own, &it)) {
             return !kept.contains(container.as_str());
         }
         // A copy of a work directory has the sandboxes of the original, but not its processes.
@@ -200,5 +211,15 @@ fn kill_leftovers(run_dir: &Path, session: Option<Session>, current: &Isolation)
     remove_secrets(run_dir);
     if let Err(error) = gc::remove_tree(&run_dir.join(BUNDLES)) {
         warn!(%error, run = %run_dir.display(), "the files of a container stay with its sandbox");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_tasks_of_a_lost_work_directory_belong_to_its_successor() {
+        let empty = tempfile::tempdir().unwrap();
+        let recorded = format!("k1 {}", empty.path().display());
+        assert!(super::is_own("k1 /new", &recorded) && !super::is_own("k2 /new", &recorded));
     }
 }

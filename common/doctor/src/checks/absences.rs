@@ -41,6 +41,10 @@ fn only_copies<'a>(survey: &'a Survey, absence: &Absence) -> Option<&'a str> {
 fn severity_of(survey: &Survey, absence: &Absence) -> Severity {
     match absence.cause {
         AbsenceCause::Disconnected => Severity::Problem,
+        // A drain does not say that the machine will be off, as a maintenance does.
+        AbsenceCause::Drain if !absence.connected && only_copies(survey, absence).is_some() => {
+            Severity::Problem
+        }
         AbsenceCause::Shutdown if only_copies(survey, absence).is_some() => Severity::Warning,
         AbsenceCause::Shutdown | AbsenceCause::Maintenance | AbsenceCause::Drain => Severity::Note,
     }

@@ -201,6 +201,7 @@ impl Adviser<'_> {
         if let Some(reason) = self.second_copy(index).or_else(|| self.missing_room(index)) {
             return prevented(&step, &reason);
         }
+        step.text += if force { ", once you are sure that it no longer runs" } else { "" };
         step.text += if self.is_member(index) { "; it copies the other members' data" } else { "" };
         let step =
             step.giving_up_data(has_volumes).guarded(home.map(|it| it.agent_id.as_str()), None);

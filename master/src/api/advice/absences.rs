@@ -1,5 +1,6 @@
 //! Lists the absences of agents, and the steps that end them.
 
+use resources::resource::Resource;
 use schema::{Absence, Action, Loss, Remedy, RemedyTopic, Step};
 
 use super::{Adviser, Affected, REMEDIES_MAX};
@@ -7,11 +8,13 @@ pub(crate) use crate::api::render::absences::render;
 use crate::leader::types::absence;
 use crate::services::advice::manual::{await_agent, bring_back, mount_work_dir};
 use crate::services::reason::Reason;
-use crate::state::Agent;
 use crate::state::command::CommandKind;
+use crate::state::reservations::copies::CopyState;
 use crate::state::reservations::ownership::holds::Stage;
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::restore::StartHold;
+use crate::state::services::holdings::owner;
+use crate::state::{Agent, State};
 
 /// Maximum number of absences of one kind in a report.
 const LISTED_MAX: usize = 100;
@@ -69,8 +72,8 @@ pub(super) fn steps(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
     } else if state.only_copies(agent).is_empty() {
         let text = "if its machine is lost for good, remove it";
         let step = Action::MarkGone { agent: id.to_string() }.step(text).guarded(None, None);
-        // The volumes from before a recovery have the writes since the backup.
-        let loss = if agent.superseded().next().is_some() { Loss::Writes } else { Loss::Nothing };
+        let losses = agent.total.volumes().map(|it| loss_of_spare(state, agent, it));
+        let loss = losses.max().unwrap_or(Loss::Nothing);
         let command = CommandKind::MarkGone { agent_id: id.clone() };
         steps.extend(adviser.checked(command, step.losing(loss)));
     } else {
@@ -80,6 +83,18 @@ pub(super) fn steps(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
         ));
     }
     steps
+}
+
+/// Returns the loss of a copy that its user does without.
+fn loss_of_spare(state: &State, agent: &Agent, volume: &Resource) -> Loss {
+    let service = owner(volume).and_then(|it| state.service(it.service));
+    match state.recorded_state(agent, volume) {
+        // It has the writes since the backup that replaced it.
+        CopyState::Superseded => Loss::Writes,
+        // Its instance may have started empty elsewhere.
+        _ if service.is_some_and(|it| !it.definition.replicated) => Loss::Everything,
+        _ => Loss::Nothing,
+    }
 }
 
 /// Returns whether an instance waits for an agent.

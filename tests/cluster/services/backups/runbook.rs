@@ -54,7 +54,7 @@ impl Operator {
 #[tokio::test]
 #[ignore = "system: needs restic"]
 async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_cluster() {
-    let mut it = Operator::start(3, 2);
+    let mut it = Operator::start_with(3, 2, &["--master-flag=agent-ping-timeout=3s"]);
     it.replay("Setting up").await;
     assert_eq!(it.starts(), ["db-0"]);
 

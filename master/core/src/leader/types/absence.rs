@@ -142,6 +142,7 @@ impl View {
         // An agent registers again when its disks change, so the fault is as old as the session.
         let lacks_disk = !agent.unavailable.is_empty() || !agent.failed_disks.is_empty();
         let session = self.sessions.get(&agent.id).filter(|_| lacks_disk);
-        session.is_some_and(|it| self.now.since(it.connected_at) < self.agent_timeout)
+        let is_planned = agent.activation.drain().is_some();
+        session.is_some_and(|it| is_planned || self.now.since(it.connected_at) < self.agent_timeout)
     }
 }
