@@ -28,6 +28,8 @@ pub(crate) enum Failure {
     Exit(u8),
 }
 
+/// The exit code of `apply --check` if the cluster differs from the file.
+pub(crate) const DRIFT: u8 = 6;
 /// A shell's exit code for a command that SIGINT has ended.
 pub(crate) const INTERRUPTED: u8 = 130;
 /// A shell's exit code for a command that SIGPIPE has ended.
@@ -54,6 +56,13 @@ impl Failure {
     /// Returns the message.
     pub(crate) fn text(&self) -> &str {
         self.parts().1
+    }
+
+    /// Adds a detail line to the message of a refusal.
+    pub(crate) fn add_detail(&mut self, line: &str) {
+        if let Self::Refused(text) | Self::Conflict(text) = self {
+            text.extend(["\n", DETAIL_INDENT, escape::line(line).as_str()]);
+        }
     }
 
     /// Prints the message to standard error.

@@ -100,7 +100,7 @@ impl<T: DeserializeOwned, P: DeserializeOwned> Call<'_, T, P> {
 
 impl Call<'_, ApplyResult, ApplyResult> {
     /// Returns only once the items are on the agents' disks. If that takes longer than `timeout`,
-    /// the error is [`Error::Unknown`] and the change stays pending.
+    /// the error is [`Error::Unknown`] with the reason `WaitTimeout`, and the change stays pending.
     pub fn wait_for_agents(self, timeout: Duration) -> Self {
         self.checkpointed(timeout)
     }
@@ -113,7 +113,7 @@ impl Call<'_, ApplyResult, ApplyResult> {
 
 impl Call<'_, TransactionResponse> {
     /// Returns only once the change is on the agents' disks. If that takes longer than `timeout`,
-    /// the error is [`Error::Unknown`] and the change stays pending.
+    /// the error is [`Error::Unknown`] with the reason `WaitTimeout`, and the change stays pending.
     pub fn wait_for_agents(self, timeout: Duration) -> Self {
         self.checkpointed(timeout)
     }

@@ -29,14 +29,16 @@ pub struct ContextError(pub(crate) String);
 /// A failed call.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A master refused the call, or an agent failed an operation that the call waited for.
+    /// A master refused the call, or an agent failed an operation that the call waited for. Part of
+    /// a large desired state may be in effect; see [`Response::applied`].
     #[error("{0}")]
     Refused(Box<Response>),
     /// No leader took the call before the deadline, or a read got no result. Nothing was changed.
     #[error("no leader is available: {0}")]
     Unavailable(Cause),
-    /// The call was sent, and may or may not have been executed.
-    #[error("the outcome is unknown: {cause}")]
+    /// The call was sent, and may or may not have been executed. The exception is the reason
+    /// `WaitTimeout`: the call is committed, and only the agents' result is unknown.
+    #[error("{}: {cause}", headline(.cause))]
     Unknown {
         /// The idempotency key. Repeat the call with it to learn the outcome.
         key: Option<String>,
@@ -49,6 +51,14 @@ pub enum Error {
     /// The call succeeded, but its response is not of the expected type.
     #[error("cannot decode the response: {0}")]
     Decode(#[from] serde_json::Error),
+}
+
+fn headline(cause: &Cause) -> &'static str {
+    if cause.is_wait_timeout() {
+        "the wait for the agents has ended"
+    } else {
+        "the outcome is unknown"
+    }
 }
 
 impl Error {
@@ -73,4 +83,10 @@ pub enum Cause {
     /// A master answered with a redirect or a 5xx status.
     #[error("{0}")]
     Status(Box<Response>),
+}
+
+impl Cause {
+    pub(crate) fn is_wait_timeout(&self) -> bool {
+        matches!(self, Self::Status(it) if it.reason() == ErrorReason::WaitTimeout)
+    }
 }

@@ -16,9 +16,11 @@
 //! - `call.rs`: typed calls and their replies
 //! - `reads.rs`, `writes.rs`: shorthands for common routes
 //! - `watch.rs`: events, resumed after a failover
+//! - `cache.rs`: a list that follows the events
 //! - `context/`: the connection settings of the command line
 #![warn(missing_docs)]
 
+mod cache;
 mod call;
 pub mod context;
 mod error;
@@ -39,6 +41,7 @@ pub use ::schema::routes::query;
 pub use reqwest::{Method, StatusCode};
 pub use tls;
 
+pub use crate::cache::Cache;
 pub use crate::call::{Call, Reply};
 pub use crate::error::{Cause, ConfigError, ContextError, Error};
 pub use crate::leader::Client;

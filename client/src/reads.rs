@@ -112,6 +112,14 @@ impl Client {
         self.filter(routes::list_agents().returning(), filters).await
     }
 
+    /// Like [`Self::agents_with_absence`], and adds each agent's attributes.
+    pub async fn agents_with_attributes(
+        &self,
+        filters: Filters<'_>,
+    ) -> Result<Vec<WithAttributes<WithAbsence<Agent>>>, Error> {
+        self.filter(routes::list_agents().returning(), filters).await
+    }
+
     /// Lists the agents that were marked gone.
     pub async fn gone_agents(&self, filters: Filters<'_>) -> Result<Vec<GoneAgent>, Error> {
         self.filter(routes::list_agents().flag(filters::GONE, true).returning(), filters).await
@@ -133,6 +141,11 @@ impl Client {
         filters: Filters<'_>,
     ) -> Result<Vec<WithAbsence<Volume>>, Error> {
         self.filter(routes::list_volumes().returning(), filters).await
+    }
+
+    /// Returns the reservations and volumes of one role, or of all, as input for [`Self::apply`].
+    pub async fn export(&self, role: Option<&str>) -> Result<DesiredState, Error> {
+        self.call(schema::routes::export_state().query(role.map(|it| ("role", it)))).send().await
     }
 
     /// Lists operations.

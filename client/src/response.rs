@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, LOCATION};
-use schema::{ErrorBody, ErrorReason, ErrorReport};
+use schema::{ApplyFailure, ApplyResult, ErrorBody, ErrorReason, ErrorReport, RefusedItem};
 
 use crate::transport::root_cause;
 
@@ -64,6 +64,18 @@ impl Response {
     #[must_use]
     pub fn error(&self) -> Option<ErrorBody> {
         serde_json::from_slice(&self.body).ok()
+    }
+
+    /// Returns the part of a large desired state that was committed before this error.
+    #[must_use]
+    pub fn applied(&self) -> Option<ApplyResult> {
+        serde_json::from_slice::<ApplyFailure>(&self.body).ok()?.applied
+    }
+
+    /// Returns each item of a desired state that was refused.
+    #[must_use]
+    pub fn refusals(&self) -> Vec<RefusedItem> {
+        serde_json::from_slice::<ApplyFailure>(&self.body).unwrap_or_default().refusals
     }
 
     /// Returns the stable reason of an error, or `Unknown` if there is none.

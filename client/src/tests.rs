@@ -126,6 +126,27 @@ async fn the_error_at_the_deadline_remembers_a_lost_attempt() {
 }
 
 #[tokio::test]
+async fn a_committed_write_is_never_unavailable() {
+    let partial = r#"504|{"applied": {"dry_run": false, "volumes": [], "reservations": []}}"#;
+    let pending = r#"504|{"code": "", "message": "", "hint": "", "reason": "WAIT_TIMEOUT"}"#;
+    for (method, answer, expected) in [
+        (Method::DELETE, LOST, "the outcome is unknown"),
+        (Method::PUT, LOST, "the outcome is unknown"),
+        (Method::POST, partial, "the outcome is unknown"),
+        (Method::POST, pending, "the wait for the agents"),
+    ] {
+        let master = Master::start(&[answer, "503|"]).await;
+        let client = master.client().with_deadline(Duration::ZERO);
+        let error = client.send(Request::new(method, "/x").key("k")).await.unwrap_err();
+        assert!(error.to_string().starts_with(expected), "{error}");
+        assert_eq!(master.keys(), "k");
+        if let Error::Unknown { cause: Cause::Status(response), .. } = error {
+            assert_eq!(response.applied().is_some(), answer == partial);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_read_has_no_unknown_outcome() {
     for answer in [LOST, TRUNCATED, "500|", "502|", "504|"] {
         let client = Master::start(&[answer]).await.client().with_deadline(Duration::ZERO);
@@ -295,6 +316,33 @@ async fn a_watch_resumes_after_its_last_whole_record() {
     let requests = master.requests.lock();
     let cursors: Vec<&str> = requests.iter().filter_map(|it| it.split(['=', '&']).nth(1)).collect();
     assert_eq!(cursors, ["now", "now", "3", "3", "3", "4-1"]);
+}
+
+#[tokio::test]
+async fn a_cache_lists_again_after_410_and_keeps_an_event_whose_read_failed() {
+    let event = r#"{"type": "NEW_KIND", "cursor": "3-1", "agent_id": "b"}"#;
+    let master = Master::start(&[
+        &events("SUBSCRIBED@9", ""),
+        r#"200|["a1"]"#,
+        r#"410|{"code": "", "message": "", "hint": "", "reason": "CURSOR_EXPIRED"}"#,
+        &events("SUBSCRIBED@2", &format!("{event}\n{SILENT}")),
+        r#"200|["b1", "c1"]"#,
+        "500|",
+        r#"200|["b2", "b3"]"#,
+    ])
+    .await;
+    assert!(cache::Source::list("/l", &[("limit", "1")]).is_err());
+    let source = cache::Source::list("/l", &[("role", "db")]).unwrap();
+    let client = master.client().stale();
+    let mut cache = Cache::<String>::open(&client, source, |it| &it[..1]).await.unwrap();
+    let items = |cache: &Cache<String>| cache.items().cloned().collect::<Vec<_>>();
+    assert_eq!(items(&cache), ["a1"]);
+    cache.changed().await.unwrap();
+    assert_eq!(items(&cache), ["b1", "c1"]);
+    assert!(matches!(cache.changed().await, Err(Error::Unavailable(_))));
+    cache.changed().await.unwrap();
+    assert_eq!(items(&cache), ["b2", "b3", "c1"]);
+    assert!(master.requests.lock()[6].starts_with("GET /l?role=db&agent_id=b&limit="));
 }
 
 #[tokio::test]

@@ -16,9 +16,12 @@ impl Client {
         self.call(routes::apply_state(state))
     }
 
-    /// Like [`Self::apply`], from the YAML or JSON text of a file.
+    /// Like [`Self::apply`], from the YAML, JSON or TOML text of a file.
     pub fn apply_file(&self, text: &str) -> Call<'_, ApplyResult, ApplyResult> {
-        self.call(routes::apply_state(&DesiredState::default()).text(text.to_owned()))
+        // The masters read no TOML. A desired state in YAML or JSON is never valid TOML.
+        let table = toml::from_str::<toml::Table>(text).ok().filter(|it| !it.is_empty());
+        let text = table.map_or_else(|| text.to_owned(), |it| serde_json::json!(it).to_string());
+        self.call(routes::apply_state(&DesiredState::default()).text(text))
     }
 
     /// Reserves, unreserves, creates, resizes and destroys atomically.

@@ -432,7 +432,7 @@ async fn dispatch(
         Command::Volume { command } => volume::run(client, output, principal, command).await,
         Command::Backup { command } => backup::run(client, output, command).await,
         Command::Move { command } => volume::moves::run(client, output, command).await,
-        Command::Apply(apply) => apply::run(client, output, apply).await,
+        Command::Apply(apply) => Box::pin(apply::run(client, output, principal, apply)).await,
         Command::Purge { command } => purge::run(client, output, command).await,
         Command::Explain { command } => explain::run(client, output, principal, command).await,
         Command::Operation { command } => operation::run(client, output, command).await,

@@ -93,6 +93,11 @@ impl Mutation {
         self.dry_run
     }
 
+    /// Acts as if `--dry-run` was given.
+    pub(super) const fn set_dry_run(&mut self) {
+        self.dry_run = true;
+    }
+
     /// Asks for confirmation, unless `--yes` or `--dry-run` was given.
     pub(super) fn confirm(&self, yes: bool, question: &str) -> Result<(), Failure> {
         if yes || self.dry_run { Ok(()) } else { confirm(question) }

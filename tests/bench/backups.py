@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Measures backups of PostgreSQL under pgbench on btrfs, XFS and ext4: the pause, the times beside
-plain restic, and the agent's memory. Needs root, for loop devices. Prints medians."""
+"""Measures backups of PostgreSQL under pgbench on btrfs, XFS and ext4: the pause beside that of an
+export, the times beside plain restic, and the agent's memory. Needs root, for loop devices. Prints
+medians."""
 
 import argparse
 import json
@@ -95,6 +96,11 @@ class Site:
         backup = next(it for it in backups if it["backup_id"] == job["backup_id"])
         return backup | {"upload": end - backup["captured_at"] - backup["pause_ms"] / 1000}
 
+    def export(self, volume: str) -> int:
+        """Returns the pause in milliseconds."""
+        result = run(f"{self.cli} volume export db-0-{volume} --freeze -f /dev/null")
+        return int(json.loads(result)["pause_ms"])
+
     def memory(self) -> float:
         """Returns the agent's peak resident memory in MiB."""
         pid = json.loads((self.folder / "cluster.json").read_text())["agents"][0]["pid"]
@@ -121,10 +127,14 @@ def measure(site: Site, file_system: str) -> None:
     small, memory = site.back_up(), site.memory()
     run(f"{POSTGRES}/pgbench {site.login} -q -i -s {site.flags.scale} postgres")
     with site.load():
-        backups = [site.back_up() for _ in rounds]
+        results = [(site.back_up(), site.export("data"), site.export("wal")) for _ in rounds]
+    backups, *exports = zip(*results, strict=True)
     pauses = [it["pause_ms"] for it in backups]
     print(f"{file_system}, {backups[0]['method']}: pause {statistics.median(pauses):.0f} ms, "
           f"worst {max(pauses)} ms", flush=True)
+    for name, own in zip(("data", "wal"), exports, strict=True):
+        print(f"  export of {name}: pause {statistics.median(own):.0f} ms, worst {max(own)} ms",
+              flush=True)
     if file_system == site.flags.file_systems[-1]:
         run(f"{site.cli} service stop db --wait")
         columns = zip(*(site.compare() for _ in rounds), strict=True)

@@ -74,6 +74,7 @@ def volumes(agent):
     desired = {"volumes": [{"id": "declared", "role": "db", "size": "16MiB"}]}
     call("apply_state", desired, headers={"Idempotency-Key": "declare"})
     call("get_key", query={"key": "declare"})
+    assert call("export_state", query={"role": "db"})["volumes"][0]["id"] == "declared"
     assert change("apply_state", desired)["volumes"][0]["change"] == "unchanged"
 
     on_agent = {"agent_id": {"value": agent}}

@@ -27,6 +27,7 @@ pub(crate) struct ClusterSize {
     /// Whether an operator moves volumes and instances.
     pub(crate) has_moves: bool,
     pub(crate) has_declarers: bool,
+    pub(crate) has_borrower: bool,
     pub(crate) has_administrator: bool,
     /// The number of runners of live drills.
     pub(crate) drillers: usize,
@@ -144,6 +145,8 @@ pub(crate) enum LivenessScenario {
     SlowLinks { round_trip_ms: u64 },
 }
 
+/// The first seed in which a service runs on declared volumes.
+pub(crate) const FIRST_BORROWER_SEED: u64 = 300_000;
 /// The first seed in which all masters go back to copies of their disks.
 pub(crate) const FIRST_ROLLBACK_SEED: u64 = 400_000;
 /// The first seed of the liveness mode.
@@ -205,6 +208,7 @@ impl FaultProfile {
                 has_services: false,
                 has_moves: false,
                 has_declarers: false,
+                has_borrower: false,
                 has_administrator: false,
                 drillers: 0,
             },
@@ -251,6 +255,12 @@ impl FaultProfile {
         if std::env::var_os("SIM_MOVES").is_some() {
             let size = &mut self.size;
             (size.has_services, size.has_moves, size.agents) = (true, true, size.agents.max(2));
+        }
+        if seed >= FIRST_BORROWER_SEED {
+            let size = &mut self.size;
+            (size.has_borrower, size.has_services, size.has_moves) = (true, false, false);
+            // Its checks take the absence of a declared volume for a loss, so no CREATE may fail.
+            (size.agents, self.is_low_on_disk) = (size.agents.max(2), false);
         }
         // The drains of a mover would take their reservations along.
         let wants_declarers = seed % 10 == 3 || std::env::var_os("SIM_DESIRED").is_some();
@@ -302,6 +312,7 @@ impl FaultProfile {
                 has_services: false,
                 has_moves: false,
                 has_declarers: false,
+                has_borrower: false,
                 has_administrator: false,
                 drillers: 0,
             },

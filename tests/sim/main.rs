@@ -10,7 +10,8 @@
 //! 1,000,000 on they run the scenario of routine operations, with backups from 2,000,000 on,
 //! with lost machines and disks from 4,000,000 on, with a replicated database from 5,000,000 on,
 //! and with machines that return from 6,000,000 on.
-//! Seeds from 400,000 to 499,999 roll all masters back.
+//! Seeds from 300,000 on run a service on declared volumes, and those from 400,000 to 499,999 roll
+//! all masters back.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection
@@ -126,6 +127,14 @@ fn rollbacks() {
     let runs = seeds::run((0..4).map(|it| fault_profile::FIRST_ROLLBACK_SEED + it), 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &world::rollback::REQUIRED);
+}
+
+/// Runs two seeds in which a service uses the volumes of spread reservations.
+#[test]
+fn borrowed_volumes() {
+    let runs = seeds::run([0, 1].map(|it| fault_profile::FIRST_BORROWER_SEED + it), 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &clients::borrower::REQUIRED);
 }
 
 /// Runs a seed in which drills pass, and one loses its runner.

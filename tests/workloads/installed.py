@@ -7,6 +7,7 @@ Of a unit's sandbox, only the user and a read-only /etc/holdfast and /mnt apply.
 """
 
 import shlex
+import shutil
 import subprocess
 import uuid
 from collections import defaultdict
@@ -34,6 +35,7 @@ def prepare() -> None:
     Path("bin").mkdir()
     Path("bin/ssh").write_text(SSH)
     Path("bin/scp").write_text('#!/bin/sh\nexec /usr/bin/scp -O -S /usr/local/bin/ssh "$@"\n')
+    shutil.copy(ROOT / "packaging/holdfast-volume-backup", "bin")
     hosts.shell("""
         ln holdfast bin; cp "$(command -v restic)" bin; chmod 755 bin/*
         mount --bind bin /usr/local/bin
@@ -84,11 +86,14 @@ def run(host: str | None, script: str) -> str:
 
 def start(host: str, unit: Path, flags: str = "", wrapper: str = "") -> subprocess.Popen[bytes]:
     keys: dict[str, list[str]] = defaultdict(list)
-    for line in unit.read_text().replace("%S", "/var/lib").splitlines():
+    instance = unit.stem.partition("@")[2]
+    text = unit.with_stem(unit.stem.removesuffix(instance)).read_text()
+    for line in text.replace("%i", instance).replace("%S", "/var/lib").splitlines():
         key, _, value = line.partition("=")
         keys[key].append(value)
     (user,) = keys["User"] or ["nobody" if keys["DynamicUser"] else "root"]
     lines = [f"export {it}" for it in keys["Environment"]]
+    lines += [f"set -a; . {it}; set +a" for it in keys["EnvironmentFile"]]
     lines += [
         f"install -d -o {user} /var/lib/{it}" for it in " ".join(keys["StateDirectory"]).split()
     ]

@@ -1,17 +1,17 @@
 """Loses the masters in four ways, and brings them back with the commands on the runbook's pages.
 
 PostgreSQL and a framework's task must keep their data and their processes, and the cache of the
-client guide's watcher must end equal to the cluster's state. A loss may take only so many commands.
+Python client must end equal to the cluster's state. A loss may take only so many commands.
 """
 
 import json
+import math
 import shlex
 import shutil
 import sys
 import threading
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -48,23 +48,17 @@ def backups_of(host: str) -> Path:
 
 
 class Watcher(threading.Thread):
-    """Runs the guide's generator. It knows all future addresses, so that it never restarts."""
+    """Follows the volumes. It knows all future addresses, so that it never restarts."""
 
     def __init__(self) -> None:
         super().__init__(daemon=True)
-        self.client = Client(
-            [f"{it}:5050" for it in FIRST_MASTERS + NEW_MASTERS], context="production"
-        )
+        masters = [f"{it}:5050" for it in FIRST_MASTERS + NEW_MASTERS]
+        self.client = Client(masters, context="production", timeout=math.inf)
         self.cache: list[Any] = []
 
     def run(self) -> None:
-        (code,) = (it for it in blocks("api/clients.md#Python") if "def follow_volumes" in it)
-        names: dict[str, Any] = {"print": lambda _: None}
-        exec(code, names)  # noqa: S102
-        # The client closes at the program's exit.
-        with suppress(RuntimeError):
-            for cache in names["follow_volumes"](self.client):
-                self.cache = cache
+        for volumes in self.client.cache_volumes():
+            self.cache = volumes
 
     def check(self) -> None:
         cached, listed = summarize(self.cache), summarize(query("volume list"))

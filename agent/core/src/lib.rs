@@ -199,9 +199,7 @@ impl Core {
             Event::RemovalEnded(removal) => self.on_removal_ended(&removal, &mut actions),
             Event::DiskChanged(disk, error) => self.on_disk_changed(disk, error, &mut actions),
             Event::VolumesChecked(checks) => self.on_volumes_checked(checks, &mut actions),
-            Event::VolumeImported(key) => {
-                actions.extend(self.copies.on_import(key, self.applied_seq.next()));
-            }
+            Event::VolumeImported(key) => self.on_volume_imported(key, &mut actions),
             Event::Transfer(report) => {
                 actions.extend(self.copies.on_transfer(&report));
                 if matches!(self.session, Session::Registered(_)) {

@@ -81,6 +81,15 @@ impl Core {
         }
     }
 
+    /// The masters may be withholding the volume until a registration shows it as complete.
+    pub(super) fn on_volume_imported(&mut self, key: VolumeKey, actions: &mut Vec<Action>) {
+        let was_incomplete = self.copies.contents(&key) != Contents::Complete;
+        actions.extend(self.copies.on_import(key, self.applied_seq.next()));
+        if was_incomplete {
+            self.report_volumes(actions);
+        }
+    }
+
     pub(super) fn report_volumes(&mut self, actions: &mut Vec<Action>) {
         if matches!(self.session, Session::Registering(_) | Session::Registered(_)) {
             let reason = "reregistering to report a change in volume availability".to_owned();

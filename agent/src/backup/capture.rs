@@ -3,6 +3,7 @@
 //! different moments do not make a database.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use rustix::mount::{UnmountFlags, mount_bind, unmount};
 
 use super::job::{Job, Volume};
 use super::space::{Scratch, Space, delete_if_snapshot};
-use super::{fail, within};
+use super::{Host, fail, within};
 use crate::archive::mirror::{Check, Mirror, TreeSize, measure};
 use crate::exec::helper::{Interruption, while_paused};
 use crate::exec::isolation::entry::Entry;
@@ -32,6 +33,52 @@ const SHORT_ROUND: Duration = Duration::from_millis(250);
 const ROUNDS_MAX: u32 = 4;
 /// Entries and blocks between checks of the free space.
 const STEPS_PER_CHECK: u64 = 8;
+
+/// The backup or export for which a capture is made.
+pub(super) trait Caller {
+    fn host(&self) -> &Host;
+    /// Returns the containers that use the volumes now.
+    fn users(&self) -> BTreeSet<String>;
+    /// Returns a number that grows before any task starts on the volumes.
+    fn launches(&self) -> usize;
+    /// Fails if the capture is no longer wanted.
+    fn check(&self) -> io::Result<()>;
+    fn on_start(&self, _total_bytes: u64) {}
+    fn on_progress(&self, _bytes: u64) {}
+    /// Precedes another freeze. `was_slow` says that the last one reached the limit.
+    fn on_retry(&self, reason: String, was_slow: bool) -> io::Result<()>;
+}
+
+impl Caller for Job {
+    fn host(&self) -> &Host {
+        &self.shared.host
+    }
+
+    fn users(&self) -> BTreeSet<String> {
+        Self::users(self)
+    }
+
+    fn launches(&self) -> usize {
+        Self::launches(self)
+    }
+
+    fn check(&self) -> io::Result<()> {
+        self.control.cancellation.check()
+    }
+
+    fn on_start(&self, total_bytes: u64) {
+        self.begin(WorkStatus::Capturing, total_bytes);
+    }
+
+    fn on_progress(&self, bytes: u64) {
+        self.advance(bytes);
+    }
+
+    fn on_retry(&self, reason: String, _was_slow: bool) -> io::Result<()> {
+        self.set_status(WorkStatus::Retrying(reason));
+        Ok(())
+    }
+}
 
 /// The copies of an instance's volumes. They are removed when this is dropped.
 pub(super) struct Captured {
@@ -51,19 +98,24 @@ struct Staged {
     mirror: Option<Mirror>,
 }
 
-pub(super) async fn run(job: &Job, space: &Space<'_>, limit: Duration) -> io::Result<Captured> {
-    let (context, volumes) = (&job.host().context, job.volumes()?);
+pub(super) async fn run(
+    caller: &dyn Caller,
+    volumes: Vec<Volume>,
+    space: &Space<'_>,
+    limit: Duration,
+) -> io::Result<Captured> {
+    let context = &caller.host().context;
     // All of a MOUNT disk belongs to its volume, so the copy goes elsewhere.
     let disk_of = |it: &Volume| context.volumes.disk_of(&it.resource).map(|(root, _)| root);
     let home = volumes.iter().find_map(disk_of).unwrap_or_else(|| context.work_dir.clone());
-    let (mut elsewhere, tree) = (Vec::new(), Scratch::new(job, &home)?);
+    let (mut elsewhere, tree) = (Vec::new(), Scratch::new(caller.host(), &home)?);
     let (mut copies, mut bytes) = (Vec::new(), 0);
     for volume in volumes {
         // restic needs all volumes in one directory. A copy on another disk is mounted there.
         let own_disk = disk_of(&volume).filter(|root| *root == home || can_mount(&tree.0));
         let mut directory = tree.0.clone();
         if let Some(root) = own_disk.as_ref().filter(|root| **root != home) {
-            let scratch = Scratch::new(job, root)?;
+            let scratch = Scratch::new(caller.host(), root)?;
             directory.clone_from(&scratch.0);
             elsewhere.push(scratch);
         }
@@ -75,8 +127,8 @@ pub(super) async fn run(job: &Job, space: &Space<'_>, limit: Duration) -> io::Re
         copies.push(Staged::new(volume, &directory, is_snapshot)?);
     }
     space.check()?;
-    job.begin(WorkStatus::Capturing, bytes);
-    let (at, pause) = copy_with_retries(job, space, &mut copies, limit).await?;
+    caller.on_start(bytes);
+    let (at, pause) = copy_with_retries(caller, space, &mut copies, limit).await?;
     let method = copies.iter().filter_map(Staged::method).max().unwrap_or(Method::Copy);
     let mut sizes = Vec::new();
     for Staged { volume, path, .. } in copies {
@@ -87,7 +139,6 @@ pub(super) async fn run(job: &Job, space: &Space<'_>, limit: Duration) -> io::Re
         }
         sizes.push((volume.name, measure(&open_root(&path)?)?));
     }
-    job.release_volumes();
     Ok(Captured { tree, _elsewhere: elsewhere, sizes, at, pause, method })
 }
 
@@ -96,18 +147,18 @@ fn can_mount(directory: &Path) -> bool {
 }
 
 async fn copy_with_retries(
-    job: &Job,
+    caller: &dyn Caller,
     space: &Space<'_>,
     copies: &mut [Staged],
     limit: Duration,
 ) -> io::Result<(Timestamp, Duration)> {
     let steps = Cell::new(0_u64);
     let check = |bytes: u64| {
-        job.advance(bytes);
+        caller.on_progress(bytes);
         if !steps.replace(steps.get() + 1).is_multiple_of(STEPS_PER_CHECK) {
             return Ok(());
         }
-        job.control.cancellation.check().and_then(|()| space.check())
+        caller.check().and_then(|()| space.check())
     };
     let (mut pauses, mut disturbed_since) = (0, None);
     loop {
@@ -122,9 +173,11 @@ async fn copy_with_retries(
         for copy in copies.iter().filter(|it| it.method().is_some_and(|it| it < Method::Copy)) {
             rustix::fs::syncfs(&copy.volume.root)?;
         }
-        job.control.cancellation.check()?;
+        caller.check()?;
         let at = Timestamp::now();
-        let (reason, delay) = match attempt(job, copies, limit, &check)? {
+        let outcome = attempt(caller, copies, limit, &check)?;
+        let was_slow = matches!(outcome, Err(Interruption::Deadline));
+        let (reason, delay) = match outcome {
             Ok(pause) => return Ok((at, pause)),
             Err(Interruption::Deadline) => {
                 pauses += 1;
@@ -139,40 +192,42 @@ async fn copy_with_retries(
             }
             Err(Interruption::Task(reason)) => {
                 if disturbed_since.get_or_insert_with(Instant::now).elapsed()
-                    > job.host().config.timeout
+                    > caller.host().config.timeout
                 {
                     return fail(format!("cannot capture the volumes: {reason}"));
                 }
                 (reason, RETRY_DELAY)
             }
         };
-        job.set_status(WorkStatus::Retrying(reason));
+        caller.on_retry(reason, was_slow)?;
         tokio::time::sleep(delay).await;
     }
 }
 
 /// Completes the copies while nothing can write to the volumes.
 fn attempt(
-    job: &Job,
+    caller: &dyn Caller,
     copies: &mut [Staged],
     limit: Duration,
     check: Check<'_>,
 ) -> io::Result<Result<Duration, Interruption>> {
     let disturbed = |reason: &str| Ok(Err(Interruption::Task(reason.to_owned())));
-    let launches = job.launches();
-    let Some(entries) = processes(job)? else { return disturbed("the task is starting or ending") };
+    let launches = caller.launches();
+    let Some(entries) = processes(caller)? else {
+        return disturbed("the task is starting or ending");
+    };
     let mut outcome = Ok((0, None));
-    let mut work = || outcome = complete(copies, check).and_then(|it| Ok((it, processes(job)?)));
+    let mut work = || outcome = complete(copies, check).and_then(|it| Ok((it, processes(caller)?)));
     let pause = if entries.is_empty() {
         work();
         Ok(Duration::ZERO)
     } else {
-        while_paused(&job.host().helper, &entries, limit, work)?
+        while_paused(&caller.host().helper, &entries, limit, work)?
     };
     let (unstable, entries_after) = outcome?;
     // A backup never delays a launch, so a task or sidecar may have started meanwhile.
     match pause {
-        Ok(_) if job.launches() != launches || entries_after != Some(entries) => {
+        Ok(_) if caller.launches() != launches || entries_after != Some(entries) => {
             disturbed("the task started during the capture")
         }
         Ok(_) if unstable > 0 => disturbed("a process outside the task is changing the files"),
@@ -181,10 +236,10 @@ fn attempt(
 }
 
 /// Lists the processes that use the volumes. Returns `None` if a task has none at the moment.
-fn processes(job: &Job) -> io::Result<Option<Vec<Entry>>> {
+fn processes(caller: &dyn Caller) -> io::Result<Option<Vec<Entry>>> {
     let mut all = Vec::new();
-    for container in job.users() {
-        let entries = Entry::list(&job.host().context.work_dir, &container)?;
+    for container in caller.users() {
+        let entries = Entry::list(&caller.host().context.work_dir, &container)?;
         if entries.is_empty() {
             return Ok(None);
         }

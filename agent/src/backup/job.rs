@@ -13,7 +13,7 @@ use resources::resource::Resource;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::slots::Slots;
-use super::{Host, Inventory, Shared, fail};
+use super::{Host, Shared, fail};
 use crate::core::event::{VolumeKey, VolumeRecord};
 use crate::jobs::{Control, Pass};
 use crate::storage::volumes::directory::open_root;
@@ -39,6 +39,18 @@ pub(super) struct Volume {
     pub(super) record: VolumeRecord,
     pub(super) path: PathBuf,
     pub(super) root: OwnedFd,
+}
+
+impl Volume {
+    pub(super) fn open(shared: &Shared, name: String, key: &VolumeKey) -> io::Result<Self> {
+        let Some((resource, record)) = shared.inventory().volumes.get(key).cloned() else {
+            return fail(format!("volume {key} does not exist on this agent"));
+        };
+        let volumes = &shared.host.context.volumes;
+        let path = volumes.verify(&resource, &record).and_then(|()| volumes.path_of(&resource));
+        let path = path.or_else(|reason| fail(format!("volume {key} is unavailable: {reason}")))?;
+        Ok(Self { name, resource, record, root: open_root(&path)?, path })
+    }
 }
 
 impl Job {
@@ -76,29 +88,15 @@ impl Job {
         slot
     }
 
-    pub(super) fn inventory(&self) -> Arc<Inventory> {
-        Arc::clone(&self.shared.inventory.lock())
-    }
-
     /// Opens the volumes, if their directories are the ones that this agent created.
     pub(super) fn volumes(&self) -> io::Result<Vec<Volume>> {
-        let (inventory, volumes) = (self.inventory(), &self.host().context.volumes);
         let keys = self.keys.lock().clone();
-        let open = |(name, key): (String, VolumeKey)| {
-            let Some((resource, record)) = inventory.volumes.get(&key).cloned() else {
-                return fail(format!("volume {key} does not exist on this agent"));
-            };
-            let path = volumes.verify(&resource, &record).and_then(|()| volumes.path_of(&resource));
-            let path =
-                path.or_else(|reason| fail(format!("volume {key} is unavailable: {reason}")))?;
-            Ok(Volume { name, resource, record, root: open_root(&path)?, path })
-        };
-        keys.into_iter().map(open).collect()
+        keys.into_iter().map(|(name, key)| Volume::open(&self.shared, name, &key)).collect()
     }
 
     /// Returns the volume of this agent that contains a path without links.
     pub(super) fn volume_around(&self, path: &Path) -> Option<VolumeKey> {
-        let (inventory, volumes) = (self.inventory(), &self.host().context.volumes);
+        let (inventory, volumes) = (self.shared.inventory(), &self.host().context.volumes);
         inventory.volumes.values().find_map(|(volume, _)| {
             let root = volumes.path_of(volume).ok()?.canonicalize().ok()?;
             VolumeKey::of(volume).filter(|_| path.starts_with(root))
@@ -112,9 +110,7 @@ impl Job {
 
     /// Returns the containers that use the volumes now.
     pub(super) fn users(&self) -> BTreeSet<String> {
-        let inventory = self.inventory();
-        let users = inventory.users.iter().filter(|(key, _)| self.needs(key));
-        users.map(|(_, container)| container.clone()).collect()
+        self.shared.inventory().users_of(|key| self.needs(key))
     }
 
     pub(super) fn note_users(&self) {

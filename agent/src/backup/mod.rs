@@ -14,6 +14,7 @@
 //! - `locks.rs`: removes the locks of dead processes
 //! - `holes.rs`: makes restored files sparse again
 //! - `capture.rs`: copies all volumes of an instance at one point in time
+//! - `export.rs`: such a copy of one volume, for `volume export --freeze`
 //! - `space.rs`: temporary directories, and the disk space that volumes need
 //! - `command.rs`: runs a service's backup and restore commands
 //! - `restic.rs`: runs restic within its limits, and explains its failures
@@ -24,6 +25,7 @@ mod capture;
 mod catalog;
 mod checks;
 mod command;
+mod export;
 mod holes;
 mod job;
 mod keys;
@@ -35,8 +37,9 @@ mod space;
 mod store;
 mod target;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
@@ -48,6 +51,7 @@ use resources::resource::Resource;
 use tokio::runtime::Handle as Runtime;
 use tracing::{info, warn};
 
+pub(crate) use self::export::Exporter;
 use self::job::Job;
 use self::restic::Restic;
 use self::slots::Slots;
@@ -75,7 +79,7 @@ pub(crate) struct Host {
     pub(crate) report: Box<dyn Fn(BackupReport) + Send + Sync>,
 }
 
-/// The agent's volumes, and the containers of the tasks that use them.
+/// The agent's volumes, and the containers that use them.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
     volumes: RecordedVolumes,
@@ -93,7 +97,18 @@ impl Inventory {
                 users.extend(executor.map(|(_, executor)| (key, executor.container.clone())));
             }
         }
+        for (_, executor) in core.executors() {
+            let held = executor.info.iter().flat_map(|info| &info.resources);
+            users.extend(
+                held.filter_map(VolumeKey::of).map(|key| (key, executor.container.clone())),
+            );
+        }
         Self { volumes: core.recorded_volumes(), users }
+    }
+
+    fn users_of(&self, is_wanted: impl Fn(&VolumeKey) -> bool) -> BTreeSet<String> {
+        let users = self.users.iter().filter(|(key, _)| is_wanted(key));
+        users.map(|(_, container)| container.clone()).collect()
     }
 }
 
@@ -109,6 +124,8 @@ struct Shared {
     runtime: Runtime,
     /// Kept up to date only while there is work.
     inventory: Mutex<Arc<Inventory>>,
+    /// The number of `Exporter`s, which count as work.
+    exports: AtomicUsize,
     slots: Slots,
     probe_slots: Slots,
     /// The repositories that were pruned recently, each with the time.
@@ -119,6 +136,12 @@ struct Shared {
     restored: Mutex<VecDeque<(String, Vec<VolumeRecord>)>>,
 }
 
+impl Shared {
+    fn inventory(&self) -> Arc<Inventory> {
+        Arc::clone(&self.inventory.lock())
+    }
+}
+
 impl Backups {
     /// Starts to remove what earlier runs have left. Must be called within a Tokio runtime.
     pub(crate) fn start(host: Host) -> io::Result<Self> {
@@ -126,6 +149,7 @@ impl Backups {
             host,
             runtime: Runtime::current(),
             inventory: Mutex::default(),
+            exports: AtomicUsize::new(0),
             slots: Slots::default(),
             probe_slots: Slots::default(),
             pruned: Mutex::default(),
@@ -150,10 +174,17 @@ impl Backups {
         self.jobs.assign(all, |work, _| Job::new(work, Arc::clone(&self.shared)));
     }
 
+    /// Prepares the capture of a volume that was just locked for an export.
+    pub(crate) fn exporter(&self, key: VolumeKey, inventory: Inventory) -> Exporter {
+        *self.shared.inventory.lock() = Arc::new(inventory);
+        Exporter::new(Arc::clone(&self.shared), key)
+    }
+
     /// Notes a change of volumes or executors. Must be called before a new executor starts.
     pub(crate) fn observe(&self, inventory: impl FnOnce() -> Inventory) {
         let jobs = self.jobs.passes();
-        if jobs.iter().any(|job| job.control.is_working()) {
+        let has_exports = self.shared.exports.load(Ordering::SeqCst) > 0;
+        if has_exports || jobs.iter().any(|job| job.control.is_working()) {
             *self.shared.inventory.lock() = Arc::new(inventory());
             jobs.iter().for_each(|job| job.note_users());
         }

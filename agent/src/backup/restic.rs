@@ -101,7 +101,7 @@ impl<'a> Restic<'a> {
         let (config, password) = (&job.host().config, secrets.text(&repository.password));
         let password = password.or_else(fail)?;
         let target = Target::open(job, repository, secrets).await?;
-        let home = Scratch::new(job, &job.host().context.work_dir)?;
+        let home = Scratch::new(job.host(), &job.host().context.work_dir)?;
         let inherited = INHERITED.split(' ').filter_map(|it| Some((it, std::env::var(it).ok()?)));
         let own = [
             ("HOME", home.0.display().to_string()),
@@ -114,7 +114,7 @@ impl<'a> Restic<'a> {
         ];
         let environment = inherited.chain(own).chain(target.variables());
         let environment = environment.map(|(name, value)| (name.to_owned(), value)).collect();
-        let (space, repository) = (Space::new(job), repository.clone());
+        let (space, repository) = (Space::new(&job.shared), repository.clone());
         let mut restic = Self { job, target, space, home, repository, secrets, environment };
         check_version(&restic.output(&Call::new(["version"])).await?)?;
         keys::choose(&mut restic, password).await?;

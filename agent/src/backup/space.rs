@@ -13,8 +13,7 @@ use std::sync::Arc;
 use agent_protocol::usage::{MEGABYTE, size_bytes};
 use tracing::warn;
 
-use super::job::Job;
-use super::{Inventory, fail, within};
+use super::{Host, Inventory, Shared, fail, within};
 use crate::exec::runner::gc::remove_tree;
 use crate::storage::usage::walk;
 use crate::storage::volumes::directory::open_root;
@@ -29,9 +28,9 @@ pub(super) struct Scratch(pub(super) PathBuf);
 
 impl Scratch {
     /// Makes one on the disk with this root.
-    pub(super) fn new(job: &Job, root: &Path) -> io::Result<Self> {
+    pub(super) fn new(host: &Host, root: &Path) -> io::Result<Self> {
         let name = format!("{:016x}", rand::random::<u64>());
-        let path = job.host().context.volumes.staging(root).join(name);
+        let path = host.context.volumes.staging(root).join(name);
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
         made.map_err(within(path.display()))?;
         Ok(Self(path))
@@ -62,7 +61,7 @@ pub(super) fn delete_if_snapshot(path: &Path) {
 
 /// Watches the file systems that a backup writes to.
 pub(super) struct Space<'a> {
-    job: &'a Job,
+    shared: &'a Shared,
     /// By device number.
     disks: RefCell<BTreeMap<u64, Disk>>,
 }
@@ -78,8 +77,8 @@ struct Disk {
 }
 
 impl<'a> Space<'a> {
-    pub(super) fn new(job: &'a Job) -> Self {
-        Self { job, disks: RefCell::default() }
+    pub(super) fn new(shared: &'a Shared) -> Self {
+        Self { shared, disks: RefCell::default() }
     }
 
     pub(super) fn watch(&self, root: &Path) -> io::Result<()> {
@@ -98,9 +97,9 @@ impl<'a> Space<'a> {
 
     fn survey(&self, root: &Path, device: u64) -> Disk {
         let (inventory, mut root, mut volumes) =
-            (self.job.inventory(), root.to_owned(), Vec::new());
+            (self.shared.inventory(), root.to_owned(), Vec::new());
         for (volume, _) in inventory.volumes.values() {
-            if let Some((own_root, directory)) = self.job.host().context.volumes.disk_of(volume)
+            if let Some((own_root, directory)) = self.shared.host.context.volumes.disk_of(volume)
                 && fs::metadata(&own_root).is_ok_and(|it| it.dev() == device)
             {
                 root = own_root;
@@ -113,7 +112,7 @@ impl<'a> Space<'a> {
 
     pub(super) fn check(&self) -> io::Result<()> {
         for (device, disk) in self.disks.borrow_mut().iter_mut() {
-            if !Arc::ptr_eq(&disk.inventory, &self.job.inventory()) {
+            if !Arc::ptr_eq(&disk.inventory, &self.shared.inventory()) {
                 *disk = self.survey(&disk.root, *device);
             }
             if disk.check().is_err() {

@@ -50,7 +50,8 @@ pub(super) async fn run(restic: &Restic<'_>, request: &Capture) -> io::Result<Sn
         return store_output(restic, request, script, entry).await;
     }
     let limit = Duration::from_millis(request.max_pause_ms);
-    let captured = capture::run(restic.job, &restic.space, limit).await?;
+    let captured = capture::run(restic.job, restic.job.volumes()?, &restic.space, limit).await?;
+    restic.job.release_volumes();
     fs::write(captured.tree.0.join(MANIFEST), &request.manifest)?;
     let sizes = || captured.sizes.iter().map(|(_, size)| size);
     restic.job.begin(WorkStatus::Running, sizes().map(|it| it.bytes).sum());

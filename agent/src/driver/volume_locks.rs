@@ -12,6 +12,7 @@ use tracing::{error, info, warn};
 
 use super::event_loop::EventLoop;
 use crate::archive::import::{self, ImportMarker};
+use crate::backup::{Exporter, Inventory};
 use crate::core::event::{VolumeKey, VolumeRecord};
 use crate::core::volume_locks::{Activity, LockedVolume};
 use crate::storage::volumes::Volumes;
@@ -24,6 +25,8 @@ pub(crate) struct VolumeLock {
     /// A task or executor that was already using the volume.
     pub(crate) user: Option<String>,
     pub(crate) import_marker: ImportMarker,
+    /// Set for the export of a volume that is in use.
+    pub(crate) exporter: Option<Exporter>,
     record: VolumeRecord,
     volumes: Volumes,
     _held: Arc<()>,
@@ -68,8 +71,10 @@ impl EventLoop {
         let LockedVolume { volume, record, user } = self.core.lock_volume(&key, activity)?;
         let import_marker = ImportMarker::of(&self.guards.work_dir, &key, record.create_seq);
         let (held, volumes) = (Arc::new(()), self.volumes.clone());
+        let exporter = (activity == Activity::Export && user.is_some())
+            .then(|| self.backups.exporter(key.clone(), Inventory::of(&self.core)));
         self.guards.held.insert(key, (Arc::downgrade(&held), import_marker.clone()));
-        Ok(VolumeLock { volume, user, import_marker, record, volumes, _held: held })
+        Ok(VolumeLock { volume, user, import_marker, exporter, record, volumes, _held: held })
     }
 
     /// Releases the locks whose guards have been dropped.

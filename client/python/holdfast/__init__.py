@@ -10,10 +10,11 @@ The modules, lowest first:
 """
 
 from . import schema
-from ._client import Client, Watch
-from .errors import ConfigError, Error, Failed, OutcomeUnknown, Refused, Unavailable
+from ._client import Cache, Client, Watch
+from .errors import ConfigError, Error, Failed, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 
 __all__ = [
+    "Cache",
     "Client",
     "ConfigError",
     "Error",
@@ -21,6 +22,7 @@ __all__ = [
     "OutcomeUnknown",
     "Refused",
     "Unavailable",
+    "WaitTimeout",
     "Watch",
     "schema",
 ]

@@ -2,21 +2,24 @@
 
 import asyncio
 import json
+import math
+import os
 import re
 import threading
 import time
+import tomllib
 import uuid
 import weakref
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Generic, Self, TypeVar, cast
 from urllib.parse import quote, urlencode
 
 from ._config import Config, File, load, read_text
 from ._events import Stream
 from ._leader import Leader, Reply, Request
-from .errors import Failed
+from .errors import ConfigError, Failed, Refused
 from .schema import Agent, ApplyResult, DesiredState, Event, Reservation, TransactionStatus, Volume
 
 T = TypeVar("T")
@@ -24,6 +27,14 @@ Parameter = str | int | bool | None
 
 PAGE_SIZE = 10_000
 POLL_SECONDS = 0.1
+# The masters' default for `wait=checkpointed`.
+WAIT_SECONDS = 5.0
+# A cache reads once for all events within this time.
+BATCH_SECONDS = 0.05
+# Usage, countdowns and permissions change without an event, so a cache reads its list this often.
+RESYNC_SECONDS = 60.0
+# With more outdated agents, a cache reads its whole list.
+OUTDATED_MAX = 64
 # These store no outcome under a key, so a lost attempt must not be repeated.
 KEYLESS = re.compile(
     r"(/master)?/api/v1/"
@@ -120,6 +131,22 @@ class Client:
         """Lists volumes, as in `volumes(role="db", id="orders")`."""
         return self._list("/api/v1/volumes", filters)
 
+    def cache_agents(self) -> "Cache[Agent]":
+        """Lists agents, and keeps the list current."""
+        return Cache(self, "agents", {})
+
+    def cache_reservations(self, **filters: Parameter) -> "Cache[Reservation]":
+        """Lists reservations, and keeps the list current."""
+        return Cache(self, "reservations", filters)
+
+    def cache_volumes(self, **filters: Parameter) -> "Cache[Volume]":
+        """Lists volumes, and keeps the list current."""
+        return Cache(self, "volumes", filters)
+
+    def export(self, role: str | None = None) -> DesiredState:
+        """Returns the reservations and volumes of one role, or of all, as input for `apply`."""
+        return cast(DesiredState, self.call("GET", "/api/v1/apply", query={"role": role}))
+
     def apply(
         self,
         desired: DesiredState | File,
@@ -130,16 +157,16 @@ class Client:
         key: str | None = None,
         timeout: float | None = None,
     ) -> ApplyResult:
-        """Brings volumes and reservations to the state in a dictionary, or in a YAML or JSON file.
+        """Applies the desired state in a dictionary or a YAML, JSON or TOML file.
 
-        With `wait`, it returns only once the agents have all items on disk.
+        With `wait`, it returns only once the agents have all items on disk, or raises `WaitTimeout`.
         """
         query: dict[str, Parameter] = {
             "wait": "checkpointed" if wait and not dry_run else None,
             "dry_run": dry_run or None,
             "allow_data_loss": allow_data_loss or None,
         }
-        body = desired if isinstance(desired, dict) else read_text(desired).encode()
+        body = desired if isinstance(desired, dict) else read_desired(desired)
         result = self.call("POST", "/api/v1/apply", body, query=query, key=key, timeout=timeout)
         return cast(ApplyResult, result)
 
@@ -183,6 +210,10 @@ class Client:
         media type, or None if it is empty. A list has all pages unless `query` has a `limit`.
         """
         query = {name: value for name, value in (query or {}).items() if value is not None}
+        half = (self.timeout if timeout is None else timeout) / 2
+        if query.get("wait") == "checkpointed" and half < WAIT_SECONDS:
+            # The master's wait must end first, because its response tells of the commit.
+            query.setdefault("timeout", f"{max(half * 1000, 1):.0f}ms")
         request = prepare(method.upper(), path, body, query, if_version, key)
         return self._fetch(request, timeout, follows_links="limit" not in query)
 
@@ -231,9 +262,12 @@ class Watch:
         return self
 
     def __next__(self) -> Event:
+        return self._next(self._timeout)
+
+    def _next(self, timeout: float | None) -> Event:
         runner = self._client._runner
         try:
-            if event := runner.run(self._stream.next(self._timeout)):
+            if event := runner.run(self._stream.next(timeout)):
                 return event
         except RuntimeError:
             if not runner.is_closed:
@@ -249,6 +283,127 @@ class Watch:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+class Cache(Generic[T]):
+    """A list that follows the cluster through failovers and restores of the masters.
+
+    Iterating yields it at once, and then after each change. It advances only while its one reader
+    iterates or calls `changed`, and can go on after an error. Any thread may read `items`.
+    """
+
+    def __init__(self, client: Client, kind: str, filters: Mapping[str, Parameter]) -> None:
+        self._filters = {name: value for name, value in filters.items() if value is not None}
+        if others := self._filters.keys() & {"limit", "after", "consistency"}:
+            raise ValueError(f"a cache takes only filters; remove {min(others)!r}")
+        self._client, self._path, self._is_agents = client, f"/api/v1/{kind}", kind == "agents"
+        self._by_agent: dict[str, list[T]] = {}
+        self._outdated: set[str] = set()
+        self._watch: Watch | None = None
+        self._resync_at, self._is_closed = -math.inf, False
+        self.items: list[T] = []
+        self._refresh()
+
+    def changed(self, timeout: float | None = None) -> bool:
+        """Waits until `items` has changed, or raises `TimeoutError`. Returns False once closed."""
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        is_due = False
+        try:
+            while not self._is_closed:
+                if self._refresh():
+                    return True
+                if is_due:
+                    raise TimeoutError(f"{self._path} has not changed in {timeout} s")
+                # Even a timeout of zero takes the events that have arrived.
+                self._collect_events(max(deadline, time.monotonic() + BATCH_SECONDS))
+                is_due = time.monotonic() >= deadline
+        except StopIteration:
+            pass
+        except RuntimeError:
+            if not self._client._runner.is_closed:
+                raise
+        return False
+
+    def _collect_events(self, deadline: float) -> None:
+        until, suffix = min(deadline, self._resync_at), str(self._filters.get("agent_id", ""))
+        while self._watch and (left := until - time.monotonic()) > 0:
+            try:
+                event = self._watch._next(left)
+            except TimeoutError:
+                return
+            except Refused as error:
+                if error.reason != "CURSOR_EXPIRED":
+                    raise
+                self._watch.close()
+                self._watch = None
+                return
+            agent = event.get("agent_id")
+            if agent and agent.endswith(suffix) and "task_id" not in event:
+                self._outdated.add(agent)
+                until = min(until, time.monotonic() + BATCH_SECONDS)
+
+    def _refresh(self) -> bool:
+        """Reads whatever is outdated. The marks are cleared only after all reads have succeeded."""
+        if not self._watch:
+            # Subscribing first leaves no gap between the list and the events.
+            self._watch, self._resync_at = self._client.watch(), -math.inf
+            if self._is_closed:
+                self._watch.close()
+        if time.monotonic() >= self._resync_at or len(self._outdated) > OUTDATED_MAX:
+            entries, self._by_agent = self._client._list(self._path, self._filters), {}
+            key = "id" if self._is_agents else "agent_id"
+            for entry in entries:
+                self._by_agent.setdefault(entry[key], []).append(entry)
+            self._resync_at = time.monotonic() + RESYNC_SECONDS
+        elif self._outdated:
+            self._by_agent |= {it: self._read(it) for it in sorted(self._outdated)}
+        else:
+            return False
+        self._outdated.clear()
+        before = self.items
+        self.items = [it for agent in sorted(self._by_agent) for it in self._by_agent[agent]]
+        return self.items != before
+
+    def _read(self, agent: str) -> list[T]:
+        if not self._is_agents:
+            entries = self._client._list(self._path, {"agent_id": agent, **self._filters})
+            return [it for it in entries if it["agent_id"] == agent]
+        try:
+            return [self._client.call("GET", f"{self._path}/{quote(agent, safe='')}")]
+        except Refused as error:
+            if error.status != 404:
+                raise
+            return []
+
+    def __iter__(self) -> Iterator[list[T]]:
+        yield self.items
+        while self.changed():
+            yield self.items
+
+    def close(self) -> None:
+        """Ends the iteration. Any thread may call it."""
+        self._is_closed = True
+        if watch := self._watch:
+            watch.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def read_desired(path: File) -> bytes:
+    """Converts TOML to JSON. The masters parse the other formats, so that an id 007 stays 007."""
+    text = read_text(path)
+    try:
+        # A desired state in YAML or JSON is never valid TOML.
+        if table := tomllib.loads(text):
+            return json.dumps(table, ensure_ascii=False, default=str).encode()
+    except tomllib.TOMLDecodeError as error:
+        if os.fspath(path).lower().endswith(".toml"):
+            raise ConfigError(f"{path}: invalid TOML: {error}") from None
+    return text.encode()
 
 
 def prepare(

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from ._config import Config
-from .errors import ConfigError, OutcomeUnknown, Refused, Unavailable
+from .errors import ConfigError, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 
 T = TypeVar("T")
 
@@ -85,9 +85,11 @@ class Reply(NamedTuple):
 class Progress:
     """The part of a call's history that decides its error."""
 
-    cause: str = "no master has responded"
+    cause: str = ""
     # The attempts that may have been executed, including one in flight.
     unsettled: int = 0
+    # A response which said that the call is committed, and waits for its agents.
+    pending: Reply | None = None
 
 
 def term_of(response: aiohttp.ClientResponse) -> int:
@@ -96,6 +98,18 @@ def term_of(response: aiohttp.ClientResponse) -> int:
 
 def leader_of(response: aiohttp.ClientResponse) -> str:
     return urlsplit(response.headers.get("Location", "")).netloc
+
+
+async def send_once(
+    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    """Keeps aiohttp from repeating a PUT or DELETE, whose first attempt would go uncounted."""
+    try:
+        return await send(request)
+    except aiohttp.ClientConnectorError:
+        raise
+    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+        raise aiohttp.ClientConnectionError(str(error)) from error
 
 
 async def race(*jobs: Awaitable[T]) -> T:
@@ -153,7 +167,8 @@ class Leader:
             async with asyncio.timeout(timeout):
                 return await self.retry(request, progress)
         except TimeoutError:
-            error: Exception = Unavailable(f"gave up after {timeout:g} s: {progress.cause}")
+            cause = progress.cause or "no master has responded"
+            error: Exception = Unavailable(f"gave up after {timeout:g} s: {cause}")
         except (ConfigError, Unavailable) as final:
             error = final
         except Refused as refusal:
@@ -161,6 +176,10 @@ class Leader:
             if refusal.status not in (401, 403, 429, 507):
                 raise
             error = refusal
+        if request.is_write and progress.pending:
+            operation = progress.pending.response.headers.get("Holdfast-Operation-Id")
+            cause = f"WAIT_TIMEOUT: operation {operation} is committed, and waits for its agents"
+            raise WaitTimeout(cause, request.key, operation) from error
         if request.is_write and progress.unsettled:
             raise OutcomeUnknown(str(error), request.key)
         raise error
@@ -206,6 +225,7 @@ class Leader:
         if request.key:
             headers["Idempotency-Key"] = request.key
         progress.unsettled += 1
+        progress.cause = progress.cause or f"{endpoint.master} has not answered the call"
         try:
             response = await self.open(
                 endpoint, request.method, request.target, headers, request.body
@@ -214,9 +234,12 @@ class Leader:
             progress.unsettled -= 1
             raise
         body = b"" if request.is_stream and response.status == 200 else await response.read()
+        reply = Reply(Contact(endpoint, term_of(response)), response, body)
         if response.status not in (500, 502, 504):
             progress.unsettled -= 1
-        return Reply(Contact(endpoint, term_of(response)), response, body)
+        elif (error := reply.refusal()).reason == "WAIT_TIMEOUT" and not error.applied:
+            progress.pending = reply
+        return reply
 
     async def open(
         self, to: Endpoint, method: str, target: str, headers: dict[str, str], body: bytes | None
@@ -228,6 +251,7 @@ class Leader:
             headers={"Host": to.master, **headers},
             data=body,
             allow_redirects=False,
+            middlewares=() if method == "GET" else (send_once,),
             server_hostname=name.hostname if self.config.tls else None,
         )
 

@@ -1,9 +1,9 @@
 """The exceptions. Each class says whether the call may have changed anything."""
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
-from .schema import TransactionStatus
+from .schema import ApplyResult, TransactionStatus
 
 
 class Error(Exception):
@@ -20,7 +20,7 @@ class Unavailable(Error):
 
 @dataclass(eq=False)
 class Refused(Error):
-    """A master refused the call. Only with the reason AGENT_FAILED may a part be in effect."""
+    """A master refused the call. Only with AGENT_FAILED or a large file may a part be in effect."""
 
     status: int
     body: dict[str, Any]
@@ -29,6 +29,16 @@ class Refused(Error):
     def reason(self) -> str:
         """A stable name, such as VOLUME_EXISTS. It is UNKNOWN if the response has none."""
         return str(self.body.get("reason", "UNKNOWN"))
+
+    @property
+    def refusals(self) -> list[dict[str, Any]]:
+        """The `item`, `reason`, `message` and `hint` of each refusal in a desired state."""
+        return list(self.body.get("refusals", []))
+
+    @property
+    def applied(self) -> ApplyResult | None:
+        """The part of a large desired state that this attempt had already committed."""
+        return cast(ApplyResult | None, self.body.get("applied"))
 
     def __str__(self) -> str:
         text = f"{self.status} {self.reason}: {self.body.get('message')}"
@@ -45,6 +55,17 @@ class OutcomeUnknown(Error):
     def __str__(self) -> str:
         advice = f"repeat it with key={self.key!r}" if self.key else "check before you repeat it"
         return f"{self.cause}; the call may have been executed, so {advice}"
+
+
+@dataclass(eq=False)
+class WaitTimeout(OutcomeUnknown):
+    """The call is committed and stays pending. Only the result on its agents is unknown."""
+
+    operation_id: str | None
+    reason: str = "WAIT_TIMEOUT"
+
+    def __str__(self) -> str:
+        return f"{self.cause}; to go on waiting, repeat the call with key={self.key!r}"
 
 
 @dataclass(eq=False)

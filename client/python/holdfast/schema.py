@@ -44,6 +44,7 @@ class Agent(TypedDict):
     unavailable: list[Any]
     total: list[Resource]
     discrepancy: dict[str, Any] | None
+    attributes: NotRequired[dict[str, str]]
     absence: NotRequired[Absence]
 
 
@@ -94,10 +95,32 @@ class Volume(_Placed):
     absence: NotRequired[Absence]
 
 
-class _Desired(TypedDict, total=False):
+# A label without a value has None. A list lets a key repeat.
+DesiredLabels = Mapping[str, str | None] | list[Mapping[str, str | None]]
+
+
+class DesiredSpread(TypedDict):
+    """`by` is agent, or the name of an attribute."""
+
+    group: str
+    by: str
+
+
+class DesiredParent(TypedDict, total=False):
     role: Required[str]
+    principal: str
+    labels: DesiredLabels
+    static: bool
+
+
+class _Desired(TypedDict, total=False):
+    role: str
     agent: str
     attributes: Mapping[str, str]
+    disk: str
+    spread: DesiredSpread
+    labels: DesiredLabels
+    principal: str
     absent: bool
 
 
@@ -106,11 +129,15 @@ class DesiredVolume(_Desired, total=False):
     size: str | float
     path: str
     protected: bool
+    shared: bool
 
 
 class DesiredReservation(_Desired, total=False):
-    name: Required[str]
+    name: str
     resources: Mapping[str, str | float]
+    volumes: list[DesiredVolume]
+    parents: list[DesiredParent]
+    static: bool
 
 
 class DesiredState(TypedDict, total=False):
@@ -127,11 +154,13 @@ class AppliedItem(TypedDict):
     agent_id: str | None
     differences: list[str]
     warning: str | None
+    drifted: NotRequired[bool]
 
 
 class ApplyResult(TypedDict):
     dry_run: bool
     transaction_id: str | None
+    transaction_ids: NotRequired[list[str]]
     volumes: list[AppliedItem]
     reservations: list[AppliedItem]
 

@@ -9,9 +9,20 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from unittest import mock
 
-from holdfast import Client, Error, Failed, OutcomeUnknown, Refused, Unavailable
+from holdfast import (
+    Client,
+    ConfigError,
+    Error,
+    Failed,
+    OutcomeUnknown,
+    Refused,
+    Unavailable,
+    WaitTimeout,
+)
 
 Step = Callable[["Handler"], None]
 
@@ -41,7 +52,7 @@ class Handler(BaseHTTPRequestHandler):
                 master.calls.append(self)
                 (master.steps.pop(0) if master.steps[1:] else master.steps[0])(self)
 
-    do_POST = do_GET
+    do_POST = do_PUT = do_DELETE = do_GET
 
     def log_message(self, *_: object) -> None:
         pass
@@ -68,7 +79,7 @@ def hang(call: Handler) -> None:
 
 
 def stream(*lines: str, tail: str = "", then: Step = drop) -> Step:
-    events = (dict(zip(("type", "cursor"), it.split(), strict=True)) for it in lines)
+    events = (dict(zip(("type", "cursor", "agent_id"), it.split(), strict=False)) for it in lines)
     text = "".join(json.dumps(it) + "\n" for it in events) + tail
 
     def step(call: Handler) -> None:
@@ -107,6 +118,8 @@ class Calls(unittest.TestCase):
         self.assertEqual((len(set(keys(leader))), len(follower.calls)), (2, 5))
 
     def test_the_error_says_whether_a_write_may_have_happened(self) -> None:
+        partial = answer(504, {"reason": "WAIT_TIMEOUT", "applied": {"volumes": []}})
+        pending = answer(504, {"reason": "WAIT_TIMEOUT"})
         for method, path, steps, expected in [
             ("POST", "/api/v1/apply", [answer(503), answer(507)], Refused),
             ("POST", "/api/v1/apply", [drop, answer(409)], Refused),
@@ -114,6 +127,11 @@ class Calls(unittest.TestCase):
             ("POST", "/api/v1/apply", [answer(504), answer(403)], OutcomeUnknown),
             ("POST", "/api/v1/apply", [answer(500)], OutcomeUnknown),
             ("POST", "/api/v1/tokens", [answer(503), drop], OutcomeUnknown),
+            ("DELETE", "/api/v1/services/db", [drop, answer(403)], OutcomeUnknown),
+            ("PUT", "/api/v1/acls", [drop, answer(403)], OutcomeUnknown),
+            ("POST", "/api/v1/apply", [partial, answer(403)], OutcomeUnknown),
+            ("POST", "/api/v1/apply", [pending, drop, answer(500)], WaitTimeout),
+            ("POST", "/api/v1/apply", [pending, answer(409)], Refused),
             ("GET", "/api/v1/agents", [answer(504), answer(500)], Unavailable),
         ]:
             master = self.master(*steps)
@@ -204,3 +222,58 @@ class Calls(unittest.TestCase):
         end = {"state": "TRANSACTION_PARTIAL", "pending": 0, "operations": [{"message": "no disk"}]}
         client = self.client(self.master(answer(200, pending), answer(200, pending | end)))
         self.assertRaisesRegex(Failed, "PARTIAL: no disk", client.wait, "1-1")
+
+    def test_the_wait_of_the_master_ends_before_the_call(self) -> None:
+        master = self.master(answer(200, {}))
+        self.client(master).apply({}, wait=True, timeout=9)
+        self.assertEqual(master.calls[0].path, "/api/v1/apply?wait=checkpointed&timeout=4500ms")
+
+    def test_only_toml_is_converted(self) -> None:
+        master, folder = self.master(answer(200, {})), Path(self.enterContext(TemporaryDirectory()))
+        client = self.client(master)
+        for text, sent in [
+            ("\ufeff[[volumes]]\r\nid = 'a'", b'{"volumes": [{"id": "a"}]}'),
+            ("volumes: [{id: 007}]", b"volumes: [{id: 007}]"),
+        ]:
+            (folder / "state").write_bytes(text.encode())
+            client.apply(folder / "state")
+            self.assertEqual(master.calls[-1].body, sent)
+        (folder / "a.TOML").write_text("a = 1\nb = ?")
+        self.assertRaisesRegex(ConfigError, "line 2", client.apply, folder / "a.TOML")
+
+    def test_a_cache_lists_again_after_410_and_keeps_an_event_whose_read_failed(self) -> None:
+        self.enterContext(mock.patch("holdfast._events.PROBE_TIMEOUT", None))
+        a, b, c = ({"agent_id": it} for it in "abc")
+        master = self.master(
+            stream("SUBSCRIBED 9"),
+            answer(200, [a]),
+            answer(410, {"reason": "CURSOR_EXPIRED"}),
+            stream("SUBSCRIBED 2", "NEW_KIND 3-1 b", then=hang),
+            answer(200, [c]),
+            answer(500),
+            answer(200, [b]),
+        )
+        client = self.client(master)
+        self.assertRaisesRegex(ValueError, "limit", client.cache_volumes, limit=1)
+        with client.cache_volumes(role="db") as cache:
+            lists = iter(cache)
+            self.assertEqual([next(lists), next(lists)], [[a], [c]])
+            self.assertRaises(Unavailable, next, lists)
+            self.assertEqual((cache.changed(), cache.items), (True, [b, c]))
+            self.assertRaises(TimeoutError, cache.changed, 0)
+        self.assertFalse(cache.changed())
+        self.assertEqual(master.calls[-1].path, "/api/v1/volumes?limit=10000&agent_id=b&role=db")
+
+    def test_a_cache_drops_a_gone_agent_and_finds_changes_without_events(self) -> None:
+        self.enterContext(mock.patch("holdfast._events.PROBE_TIMEOUT", None))
+        events, listed = stream("SUBSCRIBED 2", "X 3-1 a", then=hang), answer(200, [{"id": "a"}])
+        cache = self.client(self.master(events, listed, answer(404))).cache_agents()
+        self.assertEqual((cache.changed(), cache.items), (True, []))
+
+        self.enterContext(mock.patch("holdfast._client.RESYNC_SECONDS", 0))
+        master = self.master(stream("SUBSCRIBED 2", then=hang), listed, listed, answer(200, []))
+        client = self.client(master)
+        cache = client.cache_agents()
+        self.assertEqual((cache.changed(), cache.items), (True, []))
+        client.close()
+        self.assertFalse(cache.changed())

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::ErrorReport;
+
 /// Volumes and reservations as they should be. Those that are not listed stay as they are.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -25,7 +27,8 @@ pub struct DesiredState {
 pub struct DesiredVolume {
     /// The persistence id.
     pub id: String,
-    /// The role that its disk is reserved for.
+    /// The role that its disk is reserved for. Left out under a reservation.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub role: String,
     /// A size such as `10GiB`. Required unless the volume is `absent`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,21 +45,42 @@ pub struct DesiredVolume {
     /// Turns deletion protection on or off. By default it stays as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protected: Option<bool>,
+    /// Whether several tasks can use it at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared: Option<bool>,
+    /// If the volume has to be created, it is not offered until an import has filled it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub await_import: bool,
+    /// The disk to take: `root`, `path`, `mount` or the directory of a disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<String>,
+    /// Keeps it apart from the other items of a group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spread: Option<DesiredSpread>,
+    /// The labels of the reservation. They cannot change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub labels: Option<DesiredLabels>,
+    /// Its owner, by default the caller. Empty for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
     /// Destroys the volume and its data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub absent: bool,
 }
 
-/// A named reservation on one agent.
+/// A reservation on one agent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct DesiredReservation {
-    /// The value of its label `holdfast.name`.
+    /// The value of its label `holdfast.name`. Without it, no label is added, and `principal` is
+    /// required.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// The role that it is for.
+    /// The role that it is for. A caller with one role may leave it out.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub role: String,
-    /// All its amounts, such as `{"cpus": "2", "mem": "4GiB"}`. Required unless it is `absent`.
+    /// All its amounts, such as `{"cpus": "2", "mem": "4GiB"}`. Optional with `volumes`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, String>,
     /// An agent's id, id suffix or hostname. By default the masters choose.
@@ -65,9 +89,70 @@ pub struct DesiredReservation {
     /// The attributes that its agent must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
+    /// Its volumes. Their disk is reserved in addition to `resources`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<Vec<DesiredVolume>>,
+    /// The disk to take: `root`, `path`, `mount` or the directory of a disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<String>,
+    /// Keeps it apart from the other items of a group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spread: Option<DesiredSpread>,
+    /// The labels of the reservation. They cannot change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub labels: Option<DesiredLabels>,
+    /// Its owner, by default the caller. Empty for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
+    /// The reservations that it refines, from the bottom. Only without `name`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parents: Vec<DesiredParent>,
+    /// Whether the agent's configuration has made it.
+    #[serde(rename = "static", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_static: bool,
     /// Releases the reservation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub absent: bool,
+}
+
+/// A group of items of one role, of which no two share a failure domain.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DesiredSpread {
+    /// The name of the group.
+    pub group: String,
+    /// `agent`, or the name of an attribute.
+    pub by: String,
+}
+
+/// Labels by key. A label without a value has null.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(untagged)]
+#[non_exhaustive]
+pub enum DesiredLabels {
+    /// Labels with distinct keys.
+    Map(BTreeMap<String, Option<String>>),
+    /// Several mappings, so that a key can repeat.
+    List(Vec<BTreeMap<String, Option<String>>>),
+}
+
+/// A reservation that another one refines.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DesiredParent {
+    /// Its role.
+    pub role: String,
+    /// Its principal, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
+    /// The labels of the reservation. They cannot change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub labels: Option<DesiredLabels>,
+    /// Whether the agent's configuration has made it.
+    #[serde(rename = "static", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_static: bool,
 }
 
 /// The changes that were committed, or that a dry run would commit.
@@ -82,6 +167,40 @@ pub struct ApplyResult {
     pub volumes: Vec<AppliedItem>,
     /// The reservations, in the order of the request.
     pub reservations: Vec<AppliedItem>,
+    /// All transactions, if there were several. `transaction_id` is then the last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transaction_ids: Vec<String>,
+}
+
+/// The keys that the JSON error of a desired state has beside those of [`ErrorReport`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ApplyFailure {
+    /// All refusals. The error itself is the first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refusals: Vec<RefusedItem>,
+    /// The changes that earlier transactions of the call have committed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied: Option<ApplyResult>,
+}
+
+/// The refusal of one volume or reservation.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RefusedItem {
+    /// The item, such as `volume db/orders`.
+    pub item: String,
+    /// The cause.
+    #[serde(flatten)]
+    pub error: ErrorReport,
+}
+
+impl RefusedItem {
+    /// Adds an item to its error.
+    #[must_use]
+    pub const fn new(item: String, error: ErrorReport) -> Self {
+        Self { item, error }
+    }
 }
 
 /// The result for one volume or reservation.
@@ -100,6 +219,9 @@ pub struct AppliedItem {
     pub differences: Vec<String>,
     /// The reason that it cannot be used now, such as an unreachable agent.
     pub warning: Option<String>,
+    /// Whether it is not where the file places it. `warning` has the details.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drifted: bool,
 }
 
 string_enum! {
@@ -157,10 +279,26 @@ impl DesiredReservation {
     }
 }
 
+impl DesiredSpread {
+    /// Returns a spread by `agent` or by an attribute.
+    #[must_use]
+    pub fn new(group: &str, by: &str) -> Self {
+        Self { group: group.to_owned(), by: by.to_owned() }
+    }
+}
+
 impl AppliedItem {
     /// Returns a result without an agent or details.
     #[must_use]
     pub const fn new(name: String, role: String, change: ItemChange) -> Self {
-        Self { name, role, change, agent_id: None, differences: Vec::new(), warning: None }
+        Self {
+            name,
+            role,
+            change,
+            agent_id: None,
+            differences: Vec::new(),
+            warning: None,
+            drifted: false,
+        }
     }
 }

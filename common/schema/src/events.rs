@@ -43,6 +43,7 @@ pub struct Event {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
     /// The state of the task or operation. Agents and frameworks are `ACTIVE` or `INACTIVE`.
+    /// A removed agent is `UNREACHABLE`, `UNREGISTERED`, `GONE` or `SUPERSEDED` by a new id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
     /// The explanation of the state.

@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use agent_protocol::message::AgentInfo;
 use master_core::leader::types::confirmation::Lapse;
 use master_core::state::restore::StartHold;
+use master_core::state::services::choice::Chooser;
 use master_core::state::services::holdings::{Holdings, Part, Site};
 use master_core::state::services::roster::Roster;
 use master_core::state::services::{Home, InstanceRecord, Intent, Service};
-use master_core::state::{Activation, Agent, AgentStatus, Framework, State, Task};
+use master_core::state::{Activation, Agent, AgentStatus, Framework, Message, State, Task};
 use resources::cluster::capability::Features;
 use resources::resource::Resource;
 use resources::task::sidecars::SidecarFault;
@@ -294,7 +295,9 @@ impl<'a> Context<'a> {
         if let Some(lack) = self.needs_upgrade(index, &agent.id) {
             return Err(lack.to_string());
         }
-        self.service.definition.placement.check(agent, domains).map_err(|it| it.to_string())
+        let placement = &self.service.definition.placement;
+        let chooser = Chooser { state: self.state, placement, taken: domains };
+        chooser.check(agent).map_err(|it| Message::from(it).to_string())
     }
 
     /// Returns why the agent's release cannot run an instance.

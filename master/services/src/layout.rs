@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use master_core::state::Agent;
 use master_core::state::jobs::room::{Room, Want};
 use master_core::state::services::Service;
+use master_core::state::services::borrowed::is_borrowed;
 use master_core::state::services::definition::{Definition, Volume};
 use master_core::state::services::holdings::{Owner, Part, split_serial};
 use master_core::state::services::ports::{database_ports, default_ports, labeled_ports, port_set};
@@ -152,7 +153,7 @@ impl Tenant<'_> {
         layout: &mut Layout,
     ) {
         layout.task.push(volume.mounted(existing));
-        if self.keeps_sizes {
+        if self.keeps_sizes || is_borrowed(existing) {
             return;
         }
         let (size, disk) = (existing.value.quantity(), existing.to_plain_disk());
@@ -266,7 +267,7 @@ impl Tenant<'_> {
     /// Returns the volumes that a CREATE makes from the reserved disk.
     pub(super) fn new_volumes(&self, agent: &Agent, layout: &Layout) -> Vec<Resource> {
         let volumes = layout.new_volumes.iter().filter_map(|(volume, disk)| {
-            let id = self.definition.new_volume_id(self.index, agent, volume)?;
+            let id = self.definition.new_volume_id(self.service, self.index, agent, volume)?;
             Some(volume.created_from(disk, id, self.service))
         });
         volumes.collect()

@@ -11,6 +11,7 @@ use master_core::state::codec::encoded_bytes;
 use master_core::state::command::limits::COMMAND_BYTES_MAX;
 use master_core::state::jobs::room::Room;
 use master_core::state::services::Scope;
+use master_core::state::services::choice::Chooser;
 use master_core::state::services::cycle::DataState;
 use master_core::state::services::definition::{Definition, PEERS_MAX, port_variable};
 use resources::operation::Operation;
@@ -233,37 +234,35 @@ impl<'a> Matcher<'a, '_> {
         let mut domains = context.domains();
         let count = |agent_id: &AgentId| counts.get(agent_id).copied().unwrap_or_default();
         let ranks = self.pools.iter().map(|(key, pool)| {
-            ((count(&key.0), pool.agent.used_by.size() / CROWD_STEP), key.clone())
+            ((count(&key.0), pool.agent.used_by.size() / CROWD_STEP, key.clone()), pool.agent)
         });
-        let mut ranking: BTreeSet<_> = ranks.collect();
+        let mut ranking: BTreeMap<_, _> = ranks.collect();
         for instance in new {
-            let (tenant, mut skipped) = (instance.tenant, Vec::new());
+            let (tenant, role) = (instance.tenant, &instance.tenant.definition.role);
             // An agent that has earlier reservations of the instance, such as the volumes that a
             // replacement put in the trash, is the last resort.
             let earlier = context.service.sites(context.holdings, tenant.index);
-            let is_earlier = |key: &(AgentId, Role)| earlier.iter().any(|it| it.agent_id == key.0);
-            let mut last_resorts = Vec::new();
-            while let Some((entry, is_last)) = (ranking.pop_first().map(|it| (it, false)))
-                .or_else(|| last_resorts.pop().map(|it| (it, true)))
-            {
-                let (rank, key) = entry;
-                let Some(agent) = self.pools.get(&key).map(|pool| pool.agent) else { continue };
-                if placement.check(agent, &domains).is_err() {
-                    continue;
+            let is_earlier = |agent: &Agent| earlier.iter().any(|it| it.agent_id == agent.id);
+            let offered = ranking.iter().filter(|((_, _, key), _)| key.1 == *role);
+            let last_resorts = offered.clone().rev().filter(|it| is_earlier(it.1));
+            let (mut tried, mut skipped) = (Vec::new(), BTreeSet::new());
+            let candidates = offered.filter(|it| !is_earlier(it.1)).chain(last_resorts);
+            let candidates = candidates.inspect(|it| tried.push(it.0.clone())).map(|it| *it.1);
+            let found = Chooser { state, placement, taken: &domains }.choose(candidates, |agent| {
+                if context.admits(tenant.index, agent, &domains).is_err() {
+                    skipped.insert(&agent.id);
+                    return Err(());
                 }
-                if key.1 != tenant.definition.role
-                    || context.admits(tenant.index, agent, &domains).is_err()
-                {
-                    skipped.push((rank, key));
-                } else if !is_last && is_earlier(&key) {
-                    last_resorts.push((rank, key));
-                } else if self.serve(instance, &key).is_some() {
-                    domains.extend(placement.domain(agent));
-                    skipped.push(((rank.0 + 1, rank.1), key));
-                    break;
-                }
+                self.serve(instance, &(agent.id.clone(), role.clone())).ok_or(())
+            });
+            // An agent that is full or fails the placement cannot take a later instance either.
+            for entry in tried.iter().filter(|(_, _, key)| !skipped.contains(&key.0)) {
+                ranking.remove(entry);
             }
-            ranking.extend(skipped.into_iter().chain(last_resorts));
+            if let (Ok((agent, ())), Some((count, crowd, key))) = (found, tried.pop()) {
+                domains.extend(placement.domain(agent));
+                ranking.insert((count + 1, crowd, key), agent);
+            }
         }
     }
 

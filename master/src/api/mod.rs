@@ -298,6 +298,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::RedeemVolumeTicket => write::volume_tickets::redeem(app, request).await,
         Route::ApplyTransaction => transaction::call(app, request).await,
         Route::ApplyState => Box::pin(extension::desired::call(app, request)).await,
+        Route::ExportState => Box::pin(extension::desired::export(app, request)).await,
         Route::GetTransaction => {
             reader.state(&|it| transaction::get(app, it.view, request, id)).await
         }

@@ -85,7 +85,7 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
             scheme: &|id| view.transfer_scheme(id),
             features: &|id| view.features(id),
         };
-        wanted.target = planner.choose_target(&wanted, &[]).map_err(rejected)?;
+        wanted.target = planner.choose_target(&wanted, None, &[]).map_err(rejected)?;
     }
     let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted.clone())));
     request.set_command(&kind);
@@ -130,12 +130,15 @@ fn describe_rest(source: &Agent, volume: &Resource, target: &AgentId) -> Option<
     ))
 }
 
-/// Describes the ports that a move would renumber, or the resources that it would leave.
+/// Describes the ports that a move would renumber, and the resources or placement it would leave.
 pub(super) fn warnings(state: &State, wanted: &MoveRequest) -> Vec<String> {
     let (instance, target) = (wanted.subject.name(), &wanted.target);
+    let drift = state.check_declared_placement(wanted).err().map(|unmet| {
+        format!("{} would leave its declared placement: agent {target} {unmet}", wanted.subject)
+    });
     if let MoveSubject::Volume(role, id) = &wanted.subject {
         let rest = |it: &Agent| describe_rest(it, it.total.find_volume(role, id)?, target);
-        return Vec::from_iter(state.agent(&wanted.source).and_then(rest));
+        return state.agent(&wanted.source).and_then(rest).into_iter().chain(drift).collect();
     }
     let describe = |(number, name)| {
         format!(
@@ -143,7 +146,7 @@ pub(super) fn warnings(state: &State, wanted: &MoveRequest) -> Vec<String> {
              on agent {target}"
         )
     };
-    state.renumbered_ports(wanted, target).into_iter().map(describe).collect()
+    state.renumbered_ports(wanted, target).into_iter().map(describe).chain(drift).collect()
 }
 
 /// Handles `POST /api/v1/moves/{id}/cancel` and returns the resulting status, which is `FINISHED`
@@ -360,7 +363,7 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
         ended_at: job.ended_at.map(unversioned::seconds),
     });
     status.reservation_id = subject.stack().map(|_| subject.name().to_owned());
-    if job.is_running() && !stops_tasks {
+    if job.is_running() && job.instance().is_none() {
         status.warnings = warnings(&view.state, &job.request);
     }
     status

@@ -32,6 +32,7 @@ impl State {
     /// `agent` is the record that a registration would leave. It is not stored yet.
     pub(crate) fn on_registration_compared(&self, agent: &mut Agent, registration: &Registration) {
         self.store_reports(agent, registration);
+        agent.note_imports(&registration.copies);
     }
 
     /// `is_ahead` says that the agent has executed orders that the log lacks.
@@ -123,7 +124,8 @@ impl State {
 
     /// Returns why no task may start on this copy of a volume.
     pub(crate) fn launch_obstacle(&self, agent: &Agent, volume: &Resource) -> Option<impl Display> {
-        self.copy_state(agent, volume).start_obstacle()
+        let import = agent.awaits_import(volume).then_some("is waiting for an import");
+        self.copy_state(agent, volume).start_obstacle().or(import)
     }
 
     pub(crate) fn on_launch_issued(&self, agent: &mut Agent, record: &OperationRecord) {

@@ -292,7 +292,7 @@ impl State {
             CommandKind::Move(change) => self.apply_move(now, command.principal.as_ref(), change),
             CommandKind::Backup(job) => self.apply_backup(now, command.principal.as_ref(), job),
             CommandKind::Transact { transaction_id, members } => {
-                self.transact(now, command.principal.as_ref(), transaction_id, members)
+                self.transact(now, command.principal.as_ref(), transaction_id, members, false)
             }
             CommandKind::Declare { transaction_id, members, declaration } => {
                 self.declare(now, command.principal.as_ref(), transaction_id, members, declaration)
@@ -376,10 +376,9 @@ impl State {
             }
             CommandKind::Drain { agent_id, max_grace, mark_gone } => {
                 let (max_grace, mark_gone) = (*max_grace, *mark_gone);
-                let request =
-                    DrainRequest { copy: None, max_grace, mark_gone, overrides_budget: false };
+                let request = DrainRequest { max_grace, mark_gone, ..DrainRequest::default() };
                 let effects =
-                    self.start_drain(now, command.principal.as_ref(), agent_id, request)?;
+                    self.start_drain(now, command.principal.as_ref(), agent_id, &request)?;
                 Ok((Response::Done, effects))
             }
             CommandKind::CompleteDrain { agent_id } => Ok(self.complete_drain(now, agent_id)),

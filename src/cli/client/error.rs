@@ -46,6 +46,18 @@ pub(crate) fn of_call(error: Error, masters: &[String]) -> Failure {
     }
 }
 
+/// Returns the JSON error in a master's response, with all its keys.
+pub(super) fn json(error: &Error) -> Option<serde_json::Value> {
+    match error {
+        Error::Refused(it)
+        | Error::Unavailable(Cause::Status(it))
+        | Error::Unknown { cause: Cause::Status(it), .. } => {
+            serde_json::from_slice(&it.body).ok().filter(serde_json::Value::is_object)
+        }
+        _ => None,
+    }
+}
+
 /// Describes an unknown outcome, and the safe ways to learn it.
 fn unknown_outcome(key: Option<&str>, cause: &Cause) -> String {
     let retry = key.map_or_else(String::new, |key| {

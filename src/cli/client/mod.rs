@@ -69,6 +69,8 @@ pub(crate) struct Client {
     learned: learned::Masters,
     /// Set if the command can be repeated with `--key`.
     pub(super) key: Option<key::Key>,
+    /// The JSON error with which a master has answered the last call.
+    pub(super) last_error: Option<Value>,
 }
 
 impl Client {
@@ -98,6 +100,7 @@ impl Client {
             context_hint: None,
             context: None,
             key: None,
+            last_error: None,
         }
     }
 
@@ -284,6 +287,7 @@ impl Client {
         if let Some(address) = self.api.leader().filter(|_| self.is_interactive) {
             self.report_leader(address, begin.elapsed()).await;
         }
+        self.last_error = result.as_ref().err().and_then(error::json);
         result.map_err(|mut error| {
             self.name_key(&mut error);
             error::of_call(error, self.masters())

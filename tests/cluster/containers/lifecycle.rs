@@ -108,6 +108,8 @@ async fn a_stop_thaws_the_task_and_fails_the_export() {
     let volume = agent.volume("v", 64.0).await;
     // More than the sockets hold, so that the export waits for its reader.
     fs::write(agent.volume_path("v").join("large"), vec![1; 48 << 20]).unwrap();
+    // Without a place for a capture, the task stays frozen.
+    fs::write(agent.dev.work_dir(0).join(".staging"), "").unwrap();
     let line = format!("trap 'echo saved; exit' TERM; {IDLE}");
     start(&mut agent, "t", with_resource(task("t", &line, 32.0), &volume)).await;
     let mut export = command(&["--master", &agent.dev.leader_address().await]);

@@ -166,6 +166,36 @@ async fn an_import_excludes_others_and_is_undone_when_either_side_dies() {
 }
 
 #[tokio::test]
+async fn a_volume_that_awaits_an_import_is_withheld_until_one_succeeds() {
+    let dev = DevCluster::start(1, 2);
+    let (cli, folder) = (Cli::new(&dev), tempfile::tempdir().unwrap());
+    let (file, archive) = (folder.path().join("file.yaml"), folder.path().join("archive"));
+    let text = "volumes: [{id: v1, role: ads, size: 8MiB, agent: S0, await_import: true}]";
+    fs::write(&file, text).unwrap();
+    let apply = format!("apply -f {} --wait", file.display());
+    let import = format!("volume import v1 -f {}", archive.display());
+    cli.text(&apply);
+    let whole = tar(folder.path(), &["file.yaml"]);
+    fs::write(&archive, &whole[..600]).unwrap();
+    cli.fails(&import, "truncated");
+    cli.fails("volume export v1 -f -", "waiting for an import");
+    cli.fails("volume move v1 --to S1", "waiting for an import");
+    let mut framework = Framework::subscribe(&dev, "ads").await;
+    let has_volume = |offer: &Value| offer["resources"].to_string().contains("persistence");
+    let mut offers = Vec::new();
+    while offers.len() < 2 {
+        offers.extend(framework.offers().await);
+    }
+    assert!(!offers.iter().any(has_volume));
+
+    fs::write(&archive, whole).unwrap();
+    cli.text(&import);
+    while !framework.offers().await.iter().any(has_volume) {}
+    assert!(cli.text(&apply).contains("unchanged"));
+    assert!(cli.json("volume list")[0]["incoming"].is_null());
+}
+
+#[tokio::test]
 #[ignore = "system: needs root"]
 async fn freeze_pauses_the_task_and_always_resumes_it() {
     let mut isolated = Isolated::start(&["--isolation=auto"]).await;
@@ -193,12 +223,25 @@ async fn freeze_pauses_the_task_and_always_resumes_it() {
     cli.fails("volume export v1 -f -", "pause it for the export with --freeze");
     cli.fails("volume import v1 -f /dev/null", "is in use by task");
 
-    let (export, first) = begin(&isolated.dev);
-    let at_start = ticks();
-    let rest = export.wait_with_output().unwrap();
-    assert_success(&rest);
-    let mut archive = ::tar::Archive::new(first.as_slice().chain(&rest.stdout[..]));
-    assert_eq!(archive.entries().unwrap().last().unwrap().unwrap().size(), at_start);
+    let finish = |(export, first): (Child, [u8; 512])| {
+        let rest = export.wait_with_output().unwrap();
+        assert_success(&rest);
+        let mut archive = ::tar::Archive::new(first.as_slice().chain(&rest.stdout[..]));
+        let size = archive.entries().unwrap().last().unwrap().unwrap().size();
+        (size, stderr_of(&rest).contains("pause for the whole export"))
+    };
+    let (before, export, after) = (ticks(), begin(&isolated.dev), ticks());
+    runs().await;
+    let (size, has_warned) = finish(export);
+    assert!((before..=after).contains(&size) && !has_warned, "{before} {size} {after}");
+
+    // The capture has been removed. Without a place for another, the task stays frozen.
+    let staging = isolated.dev.work_dir(0).join(".staging");
+    assert!(fs::read_dir(&staging).unwrap().all(|it| is_empty(&it.unwrap().path())));
+    fs::remove_dir_all(&staging).unwrap();
+    fs::write(&staging, "").unwrap();
+    let (export, at_start) = (begin(&isolated.dev), ticks());
+    assert_eq!(finish(export), (at_start, true));
     runs().await;
 
     let (mut export, _) = begin(&isolated.dev);

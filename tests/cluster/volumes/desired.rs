@@ -74,13 +74,16 @@ async fn the_command_takes_offered_resources_and_repeats_its_first_result() {
     let (master, path) = (dev.leader_address().await, dev.dir().join("state.yaml"));
     for (size, flags, code, expected) in [
         (64, "--dry-run", 0, "volume db/v would be created on agent"),
+        (64, "--check", 6, "would be created"),
         (64, "--wait --key one", 0, "volume db/v created on agent"),
         (64, "--key two", 0, "unchanged"),
+        (64, "--check", 0, "unchanged"),
         (96, "--wait", 0, "size: 64MiB -> 96MiB"),
         (64, "--wait --key one", 0, "volume db/v created on agent"),
-        (64, "--key two --allow-data-loss", 0, "unchanged"),
+        (64, "--key two --allow-data-loss", 0, "unchanged on agent"),
         (32, "--key one", 5, "'one' was used"),
         (32, "--dry-run", 5, "db/v would shrink (size: 96MiB -> 32MiB)"),
+        (32, "-o json", 5, r#""reason": "DATA_LOSS""#),
         (32, "--allow-data-loss --wait", 0, "size: 96MiB -> 32MiB"),
     ] {
         std::fs::write(&path, format!("volumes:\n- {{id: v, role: db, size: {size}}}")).unwrap();
@@ -91,4 +94,15 @@ async fn the_command_takes_offered_resources_and_repeats_its_first_result() {
         assert!(output.status.code() == Some(code) && text.contains(expected), "{flags}: {text}");
     }
     assert_eq!(dev.slave(0).await["reserved_resources"]["db"]["disk"], 32.0);
+    let run = |flags: &[&str]| holdfast(&[&["--master", master.as_str(), "apply"], flags].concat());
+    let check = |file: &[u8]| {
+        std::fs::write(&path, file).unwrap();
+        let output = run(&["--check", "-o", "json", "-f", path.to_str().unwrap()]);
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()
+    };
+    assert_eq!(check(&run(&["--export"]).stdout)["volumes"][0]["change"], "unchanged");
+    assert_eq!(check(&run(&["--export", "--role=ads"]).stdout)["volumes"], json!([]));
+    let error = check(b"volumes: [{id: a, role: db, size: 9TiB}, {id: v, role: db, size: 16}]");
+    assert_eq!(error["refusals"][0]["reason"], "INSUFFICIENT_RESOURCES");
+    assert_eq!(error["refusals"][1]["item"], "volume db/v");
 }

@@ -1,7 +1,7 @@
 //! Invariants of services: no reservation or volume is made twice or leaked. That no instance runs
 //! twice is checked on the machines, in `nodes/processes.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
 use master::state::operations::OperationState;
@@ -15,6 +15,7 @@ use resources::task::TaskState;
 use resources::types::id::LogIndex;
 
 use super::Violation;
+use crate::clients::borrower;
 use crate::nodes::master::Masters;
 use crate::nodes::processes::ProcessTable;
 
@@ -39,6 +40,8 @@ pub(crate) struct ServiceObservations {
     /// Whether agents may restart instances in place, and how often they did.
     pub(crate) has_restarts: bool,
     pub(crate) restarts: u64,
+    /// The situations of `borrower::REQUIRED` that some state has shown.
+    pub(crate) reached: BTreeSet<&'static str>,
     /// The last log position that was checked.
     checked: LogIndex,
 }
@@ -51,6 +54,9 @@ pub(crate) fn check(masters: &Masters, seen: &mut ServiceObservations) -> Result
             seen.checked = seen.checked.max(applied);
             if seen.awaits_convergence && applied == seen.checked {
                 seen.awaits_convergence = !state.services().all(|it| has_converged(state, it));
+            }
+            if is_new {
+                borrower::check(state, seen)?;
             }
             state.services().filter(|_| is_new).try_for_each(|it| is_reserved_once(state, it))
         })?;

@@ -6,6 +6,7 @@
 //! - `scheduler.rs`: a scheduler that runs short-lived frameworks
 //! - `services.rs`: an operator of services
 //! - `mover.rs`: an operator who moves volumes, reservations and instances
+//! - `borrower.rs`: an operator who runs a service on declared volumes
 //! - `declarer.rs`: operators who apply the same desired states
 //! - `driller.rs`: runners of live drills
 //! - `administrator.rs`: changes shared settings and a framework's principal
@@ -13,6 +14,7 @@
 //! - `probe.rs`: checks that the cluster serves requests
 
 pub(crate) mod administrator;
+pub(crate) mod borrower;
 pub(crate) mod declarer;
 pub(crate) mod driller;
 pub(crate) mod http;

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{try_join_all, try_join3, try_join5};
+use futures::future::{try_join_all, try_join4, try_join5};
 use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
 use raft_test_support::disk::SimDisk;
@@ -46,13 +46,13 @@ use self::members::Replacement;
 use self::restored::DiskSwaps;
 use self::triggered_faults::PreviousStep;
 use crate::checks::{self, FinalState, InvariantChecker, Violation};
-use crate::clients::declarer;
 use crate::clients::driller::{self, Driller};
 use crate::clients::mover::Mover;
 use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
 use crate::clients::services::ServiceOperator;
 use crate::clients::{administrator, leadership_probe, operator};
+use crate::clients::{borrower, declarer};
 use crate::fault_profile::{ClusterSize, Fault, FaultProfile};
 use crate::nodes::agent::VolumeDirs;
 use crate::nodes::master::Masters;
@@ -336,6 +336,7 @@ impl World {
         }
         end.extend(observations.drills.coverage());
         end.extend(observations.admin.coverage());
+        end.extend(observations.services.reached.iter().map(|it| format!("covered {it}: 1")));
         end.push(format!("covered starts of instances: {}", observations.services.starts));
         let restarts = Some(observations.services.restarts).filter(|it| *it > 0);
         end.extend(restarts.map(|it| format!("covered restarts in place: {it}")));
@@ -406,12 +407,13 @@ fn clients(
     let drillers =
         names.map(|it| Driller::new(it, random.random(), shared.clone(), masters.clone()).run());
     let admin = size.has_administrator.then(|| administrator::run(shared.clone(), masters.clone()));
+    let borrower = size.has_borrower.then(|| borrower::run(random.random(), shared.clone()));
     let all = try_join5(
         operators,
         schedulers,
         try_join_all(services.map(ServiceOperator::run)),
         mover,
-        try_join3(declarers, try_join_all(drillers), try_join_all(admin)),
+        try_join4(declarers, try_join_all(drillers), try_join_all(admin), try_join_all(borrower)),
     );
     sim.client(operator::MACHINE, async { all.await.map(drop) });
     let probe_context = shared.clone();

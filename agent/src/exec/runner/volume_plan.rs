@@ -41,7 +41,10 @@ impl Layout {
     ) -> Result<Self, String> {
         let mut volumes = Vec::new();
         for resource in resources.iter().filter(|resource| resource.is_persistent_volume()) {
-            volumes.extend(persistent(context, resource, sandbox, unshared.contains(resource))?);
+            let plan = persistent(context, resource, sandbox, unshared.contains(resource))?;
+            let hands_over_files =
+                is_of_service(resource) || volume_name(resource, resources).is_some();
+            volumes.extend(plan.map(|plan| VolumePlan { hands_over_files, ..plan }));
         }
         Ok(Self { sandbox: sandbox.to_owned(), volumes, ..Self::default() })
     }
@@ -76,7 +79,7 @@ impl Layout {
     pub(super) fn with_lasting_paths(mut self, resources: &[Resource], has_mounts: bool) -> Self {
         for resource in resources {
             let mount = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
-            let Some((name, mount)) = volume_name(resource).zip(mount) else { continue };
+            let Some((name, mount)) = volume_name(resource, resources).zip(mount) else { continue };
             let target = self.sandbox.join(&mount.container_path);
             let Some(volume) = self.volumes.iter_mut().find(|it| it.target == target) else {
                 continue;
@@ -229,10 +232,18 @@ pub(crate) fn is_of_service(resource: &Resource) -> bool {
 }
 
 /// Returns the name of a service's volume. A framework can set any label, so it is checked.
-fn volume_name(resource: &Resource) -> Option<&str> {
-    let name = label(resource, "holdfast.volume")?.value.as_ref()?.as_str();
+fn volume_name<'a>(volume: &'a Resource, task: &'a [Resource]) -> Option<&'a str> {
+    let value = |it: &'a Resource, key: &str| label(it, key)?.value.as_deref();
+    let name = if is_of_service(volume) {
+        value(volume, "holdfast.volume")?
+    } else {
+        // A volume that the service did not make has the id `SERVICE-INDEX-NAME`.
+        let own = task.iter().find(|it| is_of_service(it))?;
+        let (service, index) = (value(own, "holdfast.service")?, value(own, "holdfast.instance")?);
+        volume.volume_id()?.as_str().strip_prefix(&format!("{service}-{index}-"))?
+    };
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    (is_of_service(resource) && !name.is_empty() && name.bytes().all(is_allowed)).then_some(name)
+    (!name.is_empty() && name.bytes().all(is_allowed)).then_some(name)
 }
 
 /// Replaces the placeholders for the paths of volumes, given a process's variables.

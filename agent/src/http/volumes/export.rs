@@ -1,5 +1,8 @@
 //! Streams a volume as a tar archive. One blocking thread owns the lock and the frozen tasks, so
 //! they are released however the export ends. If the agent dies, the supervisors thaw their tasks.
+//!
+//! A volume in use is read from a capture. If none can be made, as on a disk without room, it is
+//! read in place, and its tasks stay frozen until the end.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -7,15 +10,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use resources::resource::Resource;
+use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::freeze::Lease;
-use super::{Admitted, Server, plain, recovering, status_of};
-use crate::archive::{self, pipe};
+use super::{Admitted, Server, plain, status_of};
+use crate::archive::{self, Summary, pipe};
 use crate::core::event::VolumeKey;
 use crate::driver::{View, VolumeLock};
 use crate::exec::isolation::entry::Entry;
@@ -23,7 +27,11 @@ use crate::exec::isolation::freeze::Frozen;
 
 /// The response header with the approximate size of the archive.
 const ESTIMATED_BYTES: &str = "holdfast-estimated-bytes";
-/// How long a client that accepts no data may keep tasks frozen.
+/// The response header with the length of the capture's pause.
+const PAUSE_MS: &str = "holdfast-pause-ms";
+/// The response header which says that the tasks are frozen until the response ends.
+const FROZEN: &str = "holdfast-frozen";
+/// How long a client that accepts no data may keep tasks frozen, or a capture on the disk.
 const FROZEN_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An executor whose processes can write to the volume.
@@ -33,7 +41,7 @@ struct User {
     task_ids: Vec<String>,
 }
 
-/// An export that is ready to stream.
+/// An export that is ready to stream from the volume itself.
 struct Prepared {
     root: OwnedFd,
     estimate: u64,
@@ -41,38 +49,106 @@ struct Prepared {
 }
 
 pub(super) async fn respond(server: &Server, admitted: Admitted) -> Response {
-    let Admitted { driver, key, lock, has_option: may_freeze, lease } = admitted;
-    if let Some(user) = lock.user.as_ref().filter(|_| !may_freeze) {
+    let (key, may_freeze) = (admitted.key.clone(), admitted.has_option);
+    if let Some(user) = admitted.lock.user.as_ref().filter(|_| !may_freeze) {
         let text = format!(
             "Volume {key} is in use by {user}; stop it, or pause it for the export with --freeze"
         );
         return plain(StatusCode::CONFLICT, text);
     }
-    let Some(view) = driver.view().await else { return recovering() };
-    let (users, work_dir) = (users_of(&view, &key), server.work_dir.clone());
-    let ((writer, body), (started, start)) = (pipe::writer(), oneshot::channel());
-    let volume = key.clone();
-    tokio::task::spawn_blocking(move || match prepare(&lock, &users, &work_dir) {
-        // If the client has gone, the first write fails.
-        Ok(prepared) => {
-            drop(started.send(Ok(prepared.estimate)));
-            stream(&volume, lock, lease.as_ref(), prepared, writer);
+    let ((mut writer, body), (started, start)) = (pipe::writer(), oneshot::channel());
+    let (volume, work_dir) = (key.clone(), server.work_dir.clone());
+    // The body ends last, so that the client finds the volume usable again.
+    tokio::task::spawn_blocking(move || match export(admitted, &work_dir, started, &mut writer) {
+        None => {}
+        Some(Ok(Summary { entries, bytes, .. })) => {
+            info!(%volume, entries, bytes, "export finished")
         }
-        Err(error) => {
-            drop(lock);
-            drop(started.send(Err(error)));
+        Some(Err(error)) => {
+            warn!(%volume, %error, "export failed");
+            writer.abort();
         }
     });
     match start.await.map_err(io::Error::other).flatten() {
-        Ok(estimate) => {
+        Ok(headers) => {
             let mut response = Response::new(body);
-            let headers = response.headers_mut();
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-tar"));
-            headers.insert(ESTIMATED_BYTES, estimate.into());
+            *response.headers_mut() = headers;
             response
         }
         Err(error) => plain(status_of(&error), format!("Cannot export volume {key}: {error}")),
     }
+}
+
+/// Sends the response's headers to `started`, and then writes the archive. Returns `None` if it has
+/// sent an error instead.
+fn export(
+    admitted: Admitted,
+    work_dir: &Path,
+    started: oneshot::Sender<io::Result<HeaderMap>>,
+    writer: &mut pipe::Writer,
+) -> Option<io::Result<Summary>> {
+    let Admitted { driver, key, mut lock, lease, .. } = admitted;
+    let check = || {
+        if started.is_closed() {
+            return Err(io::Error::other("the client has closed the connection"));
+        }
+        check_lease(lease.as_ref())
+    };
+    if let Some(exporter) = lock.exporter.take() {
+        writer.stall_timeout = FROZEN_STALL_TIMEOUT;
+        let captured = exporter.capture(&check);
+        match captured.and_then(|copy| Ok((archive::estimate_tar_bytes(&copy.root)?, copy))) {
+            Ok((estimate, copy)) => {
+                // The volume is no longer needed, so a task that ends can start on it again.
+                drop((lock, lease));
+                info!(volume = %key, pause_ms = copy.pause_ms(), "export started from a capture");
+                let mut headers = archive_headers(estimate);
+                headers.insert(PAUSE_MS, copy.pause_ms().into());
+                // If the client has gone, the first write fails.
+                drop(started.send(Ok(headers)));
+                return Some(copy.write_tar(writer));
+            }
+            Err(error) => warn!(volume = %key, %error, "cannot capture the volume for an export"),
+        }
+    }
+    let prepared = check().and_then(|()| {
+        let view = Runtime::current().block_on(driver.view());
+        let view = view.ok_or_else(|| io::Error::other("the agent is stopping"))?;
+        prepare(&lock, &users_of(&view, &key), work_dir)
+    });
+    let Prepared { root, estimate, frozen } = match prepared {
+        Ok(prepared) => prepared,
+        Err(error) => {
+            drop(lock);
+            drop(started.send(Err(error)));
+            return None;
+        }
+    };
+    info!(volume = %key, frozen_tasks = frozen.len(), "export started");
+    let mut headers = archive_headers(estimate);
+    if !frozen.is_empty() {
+        headers.insert(FROZEN, HeaderValue::from_static("true"));
+    }
+    drop(started.send(Ok(headers)));
+    Some(archive::write_tar(&root, writer, || {
+        check_lease(lease.as_ref())?;
+        let is_consistent = frozen.iter().all(Frozen::is_intact);
+        if is_consistent { Ok(()) } else { Err(io::Error::other("a frozen task was ended")) }
+    }))
+}
+
+fn archive_headers(estimate: u64) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-tar"));
+    headers.insert(ESTIMATED_BYTES, estimate.into());
+    headers
+}
+
+fn check_lease(lease: Option<&Lease>) -> io::Result<()> {
+    if lease.is_some_and(Lease::has_expired) {
+        return Err(io::Error::other("the masters no longer count the freeze"));
+    }
+    Ok(())
 }
 
 fn users_of(view: &View, key: &VolumeKey) -> Vec<User> {
@@ -115,36 +191,4 @@ fn prepare(lock: &VolumeLock, users: &[User], work_dir: &Path) -> io::Result<Pre
         }
     }
     Ok(Prepared { root, estimate, frozen })
-}
-
-fn stream(
-    key: &VolumeKey,
-    lock: VolumeLock,
-    lease: Option<&Lease>,
-    prepared: Prepared,
-    mut writer: pipe::Writer,
-) {
-    let Prepared { root, frozen, .. } = prepared;
-    if !frozen.is_empty() {
-        writer.stall_timeout = FROZEN_STALL_TIMEOUT;
-    }
-    info!(volume = %key, frozen_tasks = frozen.len(), "export started");
-    let written = archive::write_tar(&root, &mut writer, || {
-        if lease.is_some_and(Lease::has_expired) {
-            return Err(io::Error::other("the masters no longer count the freeze"));
-        }
-        let is_consistent = frozen.iter().all(Frozen::is_intact);
-        if is_consistent { Ok(()) } else { Err(io::Error::other("a frozen task was ended")) }
-    });
-    // The body ends last, so that the client finds the volume usable again.
-    drop((root, frozen, lock));
-    match written {
-        Ok(archive::Summary { entries, bytes, .. }) => {
-            info!(volume = %key, entries, bytes, "export finished");
-        }
-        Err(error) => {
-            warn!(volume = %key, %error, "export failed");
-            writer.abort();
-        }
-    }
 }

@@ -4,11 +4,13 @@
 //! - `restore.rs`: what waits after a restore of the masters
 //! - `tokens.rs`: join tokens
 //! - `with_absence.rs`: the key `absence` of agents and volumes
+//! - `with_attributes.rs`: the key `attributes` of agents
 
 mod absence;
 mod restore;
 mod tokens;
 mod with_absence;
+mod with_attributes;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,6 +19,7 @@ pub use self::absence::*;
 pub use self::restore::*;
 pub use self::tokens::*;
 pub use self::with_absence::*;
+pub use self::with_attributes::*;
 use crate::outcome::CheckFailure;
 use crate::resource::Resource;
 

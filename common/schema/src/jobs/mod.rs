@@ -113,6 +113,9 @@ versioned! {
         /// Whether the labelled reservations outside services move too, which kills their tasks.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub move_reservations: bool,
+        /// The agent that takes all moves. By default, the masters choose one for each.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub to: Option<String>,
     }
 }
 

@@ -36,6 +36,11 @@ pub fn document() -> Value {
     tags.dedup();
     schemas.entry("ErrorBody".to_owned()).or_default()["properties"]["reason"] = reason();
     add_absence(&mut schemas);
+    schemas.entry("Agent".to_owned()).or_default()["properties"]["attributes"] = json!({
+        "type": "object",
+        "description": "Its attributes, with the values as text.",
+        "additionalProperties": {"type": "string"},
+    });
     // Java would make a closed `Empty` a map and always send it, marking each resource as shared.
     if let Some(Value::Object(empty)) = schemas.get_mut("Empty") {
         empty.remove("additionalProperties");

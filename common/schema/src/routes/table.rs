@@ -238,6 +238,10 @@ routes! {
             .describe("The body may also be YAML. A dry run fails as the real call would.")
             .query::<bool>("allow_data_loss", "Confirms a smaller volume, or a removal.")
             .waits();
+        /// Export volumes and reservations as a desired state
+        ExportState: GET "/api/v1/apply", ReadOnly, LeaderOrStale,
+            export_state() -> DesiredState
+            .query::<String>("role", "Only the items of this role.");
         /// Change reservations and volumes
         ApplyTransaction: POST "/api/v1/transaction", ReadWrite, Leader,
             apply_transaction(body: TransactionRequest) -> TransactionResponse | DryRun

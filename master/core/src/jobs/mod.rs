@@ -4,6 +4,7 @@
 //! the copying.
 //!
 //! - `targets.rs`: chooses the target of a move, and the next move of a drain
+//! - `affinity.rs`: the agents that a moving reservation should join or avoid
 //! - `backups.rs`: the same part for the jobs that write and read backups
 #![deny(
     clippy::disallowed_types,
@@ -13,6 +14,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+mod affinity;
 pub mod backups;
 pub mod targets;
 

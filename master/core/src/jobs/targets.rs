@@ -1,17 +1,20 @@
 //! Chooses the target of a move that names none, and the next move of a drain.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent_protocol::transfer::{Scheme, Secret};
 use resources::cluster::capability::Features;
-use resources::types::id::{AgentId, CheckpointId};
+use resources::types::id::AgentId;
 
+use super::affinity::Affinity;
 use crate::state::command::moves::{CopyOptions, MoveCommand, MoveRequest, MoveSubject};
 use crate::state::command::service::Disruption;
-use crate::state::jobs::Phase;
 use crate::state::jobs::drains::DrainJob;
-use crate::state::services::holdings::{Holdings, owner};
+use crate::state::services::choice::{Chooser, Miss, Unmet};
+use crate::state::services::definition::Placement;
+use crate::state::services::holdings::owner;
 use crate::state::{Agent, CommandKind, Message, Rejection, State};
 
 /// Agents that are tried as the target of one move.
@@ -44,6 +47,18 @@ pub fn try_move(state: &State, wanted: MoveRequest) -> Result<(), Rejection> {
     state.dry_run_command(&BTreeMap::new(), &kind).map(drop)
 }
 
+/// Checks that all volumes of a subject can be read.
+///
+/// # Errors
+/// Names an unavailable volume.
+pub fn check_intact(source: &Agent, subject: &MoveSubject) -> Result<(), String> {
+    let Some(id) = source.unavailable_volume_of(subject) else { return Ok(()) };
+    Err(format!(
+        "{subject} cannot move, because volume {id} is unavailable; repair its disk, or recover \
+         or destroy the volume"
+    ))
+}
+
 impl Planner<'_> {
     /// Checks that the release of an agent can run the instance that would move there.
     ///
@@ -60,80 +75,65 @@ impl Planner<'_> {
     }
 
     /// Returns the agent with the most unreserved disk that can take a move, if possible with the
-    /// same port numbers. A reservation prefers to join related ones. Agents in `avoided` are the
-    /// last resort.
+    /// same port numbers. A reservation's affinity comes before both. Agents in `avoided` are the
+    /// last resort, and `only` excludes all others.
     ///
     /// # Errors
-    /// Returns the rejection for the most suitable agent.
+    /// Returns the rejection for the closest agent.
     pub fn choose_target(
         self,
         wanted: &MoveRequest,
+        only: Option<&AgentId>,
         avoided: &[&AgentId],
     ) -> Result<AgentId, Rejection> {
-        let state = self.state;
+        let (state, MoveRequest { subject, source, .. }) = (self.state, wanted);
         let is_candidate = |agent: &&Agent| {
-            agent.id != wanted.source
+            agent.id != *source
+                && only.is_none_or(|id| *id == agent.id)
                 && agent.activation.is_active()
                 && (self.scheme)(&agent.id).is_some()
-                && state.has_attributes_for(&wanted.subject, agent)
                 && !self.has_other_copy(wanted, agent)
         };
-        let spread = state.service_of_subject(&wanted.subject).map(|(service, index)| {
-            let holdings = Holdings::of(state, service.name());
-            let taken = state.taken_domains(service, &holdings, |other, _| other != index);
-            (&service.definition.placement, taken)
-        });
-        let [with_volumes, with_siblings] = self.related_targets(wanted);
+        let affinity = Affinity::of(state, wanted);
         let mut candidates: Vec<&Agent> = state.agents().filter(is_candidate).collect();
-        // Agents that break `spread` come last, so that it is blamed only if nothing else is left.
         candidates.sort_by_cached_key(|agent| {
-            let is_taken =
-                spread.as_ref().is_some_and(|(it, taken)| it.check(agent, taken).is_err());
             let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
             let free = disks.map(|disk| disk.value.quantity()).max();
             let renumbered = state.renumbered_ports(wanted, &agent.id).len();
-            let apart =
-                [&with_volumes, &with_siblings].map(|it| !it.contains(&agent.checkpoint_id));
-            (is_taken, avoided.contains(&&agent.id), apart, renumbered, Reverse(free))
+            let rank = affinity.as_ref().map(|it| it.rank(agent));
+            (avoided.contains(&&agent.id), rank, renumbered, Reverse(free))
         });
-        let mut first_error = None;
-        for agent in candidates.into_iter().take(CANDIDATES_MAX) {
-            let request = MoveRequest { target: agent.id.clone(), ..wanted.clone() };
-            match self
-                .check_release(&wanted.subject, &agent.id)
-                .and_then(|()| try_move(state, request))
-            {
-                Ok(()) => return Ok(agent.id.clone()),
-                Err(rejection) => first_error = first_error.or(Some(rejection)),
+        let (constraints, any) = (state.constraints_of_move(wanted), Placement::default());
+        let mut choosers =
+            constraints.iter().map(|(placement, taken)| Chooser { state, placement, taken });
+        let unconstrained = Chooser { state, placement: &any, taken: &BTreeSet::new() };
+        let (chooser, tries) = (choosers.next().unwrap_or(unconstrained), Cell::new(0));
+        let explain = |agent: &Agent, unmet: Unmet| {
+            let id = &agent.id;
+            let reason = if only.is_some() {
+                format!("{subject} cannot go to agent {id}, which {unmet}")
+            } else {
+                format!("no other active agent can take {subject}; the closest, {id}, {unmet}")
+            };
+            refusal(source, reason)
+        };
+        let candidates = candidates.into_iter().take_while(|_| tries.get() < CANDIDATES_MAX);
+        let found = chooser.choose(candidates, |agent| {
+            // A volume can have a placement besides that of its reservation.
+            choosers.clone().try_for_each(|it| it.check(agent)).map_err(|it| explain(agent, it))?;
+            tries.set(tries.get() + 1);
+            self.check_release(subject, &agent.id)?;
+            try_move(state, MoveRequest { target: agent.id.clone(), ..wanted.clone() })
+        });
+        found.map(|(agent, ())| agent.id.clone()).map_err(|closest| match (closest, only) {
+            (Some((_, Miss::Refused(rejection))), _) => rejection,
+            (Some((agent, Miss::Placement(unmet))), _) => explain(agent, unmet),
+            (None, None) => refusal(source, format!("no other active agent can take {subject}")),
+            (None, Some(id)) => {
+                let needs = "must be active and connected, and have no other copy";
+                refusal(id, format!("to take {subject}, the agent {needs}"))
             }
-        }
-        Err(first_error.unwrap_or_else(|| {
-            refusal(&wanted.source, format!("no other active agent can take {}", wanted.subject))
-        }))
-    }
-
-    /// Returns the agents to which single volumes of a reservation have moved, and those to which
-    /// the source's drain has taken other reservations of its role. Some frameworks label each
-    /// resource of a task differently.
-    fn related_targets(self, wanted: &MoveRequest) -> [BTreeSet<CheckpointId>; 2] {
-        let (mut with_volumes, mut with_siblings) = (BTreeSet::new(), BTreeSet::new());
-        if let Some((stack, source)) = wanted.subject.stack().zip(self.state.agent(&wanted.source))
-        {
-            let drained = self.state.drain_of(source).map_or(&[][..], |job| &job.moves);
-            let moves = self.state.moves().filter(|job| job.source == source.checkpoint_id);
-            for job in moves.filter(|job| job.is_running() || job.phase == Phase::Finished) {
-                if job.request.subject.stack().is_none() {
-                    if job.volumes.iter().any(|it| it.reservations == *stack) {
-                        with_volumes.insert(job.target.clone());
-                    }
-                } else if stack.last().is_some_and(|top| top.role == job.role)
-                    && (job.is_running() || drained.contains(&job.id))
-                {
-                    with_siblings.insert(job.target.clone());
-                }
-            }
-        }
-        [with_volumes, with_siblings]
+        })
     }
 
     /// Returns whether a single volume of an instance would land beside another one for the same
@@ -155,6 +155,7 @@ impl Planner<'_> {
         source: &AgentId,
         subject: MoveSubject,
         copy: CopyOptions,
+        only: Option<&AgentId>,
         avoided: &[&AgentId],
     ) -> Result<MoveRequest, Rejection> {
         let absent =
@@ -169,7 +170,7 @@ impl Planner<'_> {
             secret: Secret::default(),
             overrides_budget: false,
         };
-        Ok(MoveRequest { target: self.choose_target(&wanted, avoided)?, ..wanted })
+        Ok(MoveRequest { target: self.choose_target(&wanted, only, avoided)?, ..wanted })
     }
 
     /// Returns the next move of a drain. An instance that would wait for its budget goes last.
@@ -178,11 +179,12 @@ impl Planner<'_> {
     /// States why the first subject cannot move, if none can.
     pub fn next_move(
         self,
-        source: &AgentId,
+        source: &Agent,
         job: &DrainJob,
         mut subjects: Vec<MoveSubject>,
     ) -> Result<MoveRequest, String> {
         let copy = job.request.copy.ok_or("the drain moves no volumes")?;
+        subjects.sort_by_cached_key(|it| source.unavailable_volume_of(it).is_some());
         subjects.truncate(SUBJECTS_MAX);
         subjects.sort_by_cached_key(|subject| {
             let found = self.state.service_of_subject(subject);
@@ -193,9 +195,14 @@ impl Planner<'_> {
         let avoided: Vec<_> = self.state.failed_moves(job).map(|it| &it.request.target).collect();
         let mut first_error = None;
         for subject in subjects {
-            match self.evacuate(source, subject.clone(), copy, &avoided) {
+            let planned = check_intact(source, &subject).and_then(|()| {
+                let only = job.request.target.as_ref();
+                let planned = self.evacuate(&source.id, subject.clone(), copy, only, &avoided);
+                planned.map_err(|it| format!("{subject} cannot move: {it}"))
+            });
+            match planned {
                 Ok(request) => return Ok(request),
-                Err(it) => _ = first_error.get_or_insert(format!("{subject} cannot move: {it}")),
+                Err(it) => _ = first_error.get_or_insert(it),
             }
         }
         Err(first_error.unwrap_or_default())

@@ -28,7 +28,7 @@ pub enum Event {
     /// An agent went away or returned, or its info or activation changed.
     AgentUpdated(Arc<Agent>),
     /// An agent became unreachable, unregistered or gone.
-    AgentRemoved(AgentId),
+    AgentRemoved(AgentId, Removal),
     /// A framework was added. Framework events omit the tasks.
     FrameworkAdded(Arc<Framework>),
     /// A framework connected, disconnected or changed its info.
@@ -49,6 +49,19 @@ pub enum Event {
     LeaseExpiring(Box<LeaseWarning>),
     /// Volumes were protected, unprotected, trashed or restored.
     SafeguardChanged(Box<SafeguardChange>),
+}
+
+/// The cause of an agent's removal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Removal {
+    /// It stopped answering, and may return.
+    Unreachable,
+    /// It has left, and may return.
+    Unregistered,
+    /// It was marked gone.
+    Gone,
+    /// It has a new id.
+    Superseded,
 }
 
 /// The direction of an operation's resource conversion.
@@ -75,7 +88,7 @@ impl Event {
             | Self::ResourceAdopted(..)
             | Self::LeaseExpiring(_)
             | Self::SafeguardChanged(_) => 4,
-            Self::AgentRemoved(_)
+            Self::AgentRemoved(..)
             | Self::OperationUpdated(..)
             | Self::ResourcesConverted(..)
             | Self::QuotaUpdated(..) => 1,
@@ -166,11 +179,17 @@ fn push_change_events(state: &State, change: &Change, events: &mut Vec<Event>) {
             events.extend(agent(id).map(Event::AgentUpdated));
         }
         Change::AgentSuperseded { old, new } => {
-            events.push(Event::AgentRemoved(old.clone()));
+            events.push(Event::AgentRemoved(old.clone(), Removal::Superseded));
             events.extend(agent(new).map(Event::AgentAdded));
         }
-        Change::AgentUnreachable(id) | Change::AgentUnregistered(id) | Change::AgentGone(id) => {
-            events.push(Event::AgentRemoved(id.clone()));
+        Change::AgentUnreachable(id) => {
+            events.push(Event::AgentRemoved(id.clone(), Removal::Unreachable));
+        }
+        Change::AgentUnregistered(id) => {
+            events.push(Event::AgentRemoved(id.clone(), Removal::Unregistered));
+        }
+        Change::AgentGone(id) => {
+            events.push(Event::AgentRemoved(id.clone(), Removal::Gone));
         }
         Change::ReservationGone { agent_id, resource }
         | Change::VolumeGone { agent_id, resource } => {

@@ -18,7 +18,7 @@ use thiserror::Error;
 
 use self::cursor::Fingerprint;
 pub use self::cursor::{EventCursor, InvalidCursor};
-pub use self::event::{Event, Outcome};
+pub use self::event::{Event, Outcome, Removal};
 use crate::state::command::CommandKind;
 use crate::state::{Effect, Moment, State};
 

@@ -14,7 +14,7 @@ fn moment(index: u64) -> Moment {
 }
 
 fn removed() -> Event {
-    Event::AgentRemoved(AgentId::parse("a").unwrap())
+    Event::AgentRemoved(AgentId::parse("a").unwrap(), Removal::Gone)
 }
 
 fn cursors(history: &History, after: &str) -> Result<Vec<String>, CursorExpired> {

@@ -12,6 +12,7 @@
 //! - `check.rs`: the rules between keys
 //! - `documents.rs`: several services in one file, and errors of templates
 //! - `desired.rs`: the file of volumes and reservations, which shares the tree and the units
+//! - `export.rs`: that file, from the state
 //! - `compare.rs`: the differences between two definitions
 
 mod backup;
@@ -20,6 +21,7 @@ mod check;
 mod compare;
 pub mod desired;
 mod documents;
+pub mod export;
 mod fields;
 mod keys;
 mod process;
@@ -107,7 +109,7 @@ fn roots(text: &str) -> Result<Vec<Node>, InvalidFile> {
             text.len()
         )));
     }
-    tree::documents(text.trim_start_matches('\u{feff}'))
+    tree::documents(text.trim_start_matches('\u{feff}'), DEFINITION_BYTES_MAX)
 }
 
 fn definition(root: &mut Node) -> Result<Definition, InvalidFile> {

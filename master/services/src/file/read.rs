@@ -276,7 +276,7 @@ fn volume_path(text: &str) -> Result<String, String> {
         .ok_or_else(|| format!("{} must name a directory without '..', such as data", quote(text)))
 }
 
-fn disk(field: Field<'_>) -> Result<DiskChoice, InvalidFile> {
+pub(super) fn disk(field: Field<'_>) -> Result<DiskChoice, InvalidFile> {
     let expected = "root, path, mount or the directory of a disk, such as /mnt/ssd";
     let text = field.text(expected)?;
     match (text.to_ascii_lowercase().as_str(), normal_path(text)) {
@@ -371,19 +371,28 @@ fn port(field: Field<'_>) -> Result<String, InvalidFile> {
     field.text("the name of a port").map(str::to_owned)
 }
 
-pub(super) fn placement(field: Field<'_>) -> Result<Placement, InvalidFile> {
-    let fields = field.fields("{spread: agent}", &["spread", "attributes", "hosts"])?;
-    let spread =
-        |field: Field<'_>| match word(field, "agent or the name of an attribute")? {
-            name if name == "agent" => Ok(Spread::Agent),
-            name if ["agent", "agents"].contains(&name.to_lowercase().as_str()) => Err(field
-                .error(format!("{} would name an attribute; did you mean 'agent'?", quote(&name)))),
-            name => Ok(Spread::Attribute(name)),
-        };
+pub(super) fn spread(field: Field<'_>) -> Result<Spread, InvalidFile> {
+    match word(field, "agent or the name of an attribute")? {
+        name if name == "agent" => Ok(Spread::Agent),
+        name if ["agent", "agents"].contains(&name.to_lowercase().as_str()) => {
+            let name = quote(&name);
+            Err(field.error(format!("{name} would name an attribute; did you mean 'agent'?")))
+        }
+        name => Ok(Spread::Attribute(name)),
+    }
+}
+
+pub(super) fn attributes(field: Field<'_>) -> Result<BTreeMap<String, String>, InvalidFile> {
     let mut attributes = BTreeMap::new();
-    for entry in fields.or_default("attributes", |it| it.entries("{rack: r1}"))? {
+    for entry in field.entries("{rack: r1}")? {
         attributes.insert(entry.key.to_owned(), entry.text("the attribute's value")?.to_owned());
     }
+    Ok(attributes)
+}
+
+pub(super) fn placement(field: Field<'_>) -> Result<Placement, InvalidFile> {
+    let fields = field.fields("{spread: agent}", &["spread", "attributes", "hosts"])?;
+    let attributes = fields.or_default("attributes", attributes)?;
     let hosts = |field: Field<'_>| match field.list("[db1, db2]", PEERS_MAX as usize)? {
         items if items.is_empty() => Err(field.error("is empty; name a host, or remove the key")),
         items => items.into_iter().map(|it| word(it, "a hostname or an address")).collect(),

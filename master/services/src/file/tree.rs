@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use master_core::state::services::definition::DEFINITION_BYTES_MAX;
 use serde_saphyr::granit_parser::{Event, Parser, ScanError, StrInput};
 
 use super::{InvalidFile, quote};
@@ -85,9 +84,10 @@ impl Node {
 }
 
 /// Reads the documents of `text` that are not empty. There is at least one.
-pub(super) fn documents(text: &str) -> Result<Vec<Node>, InvalidFile> {
+pub(super) fn documents(text: &str, copied_bytes_max: usize) -> Result<Vec<Node>, InvalidFile> {
     let parser = Parser::new_from_str(text);
-    let mut reader = Reader { text, parser, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let mut reader =
+        Reader { text, parser, anchors: BTreeMap::new(), copied_bytes: 0, copied_bytes_max };
     let mut roots = reader.list(0)?;
     roots.retain(|root| !matches!(root.value, Value::Null | Value::Omitted));
     if roots.is_empty() { Err(InvalidFile::whole("the definition is empty")) } else { Ok(roots) }
@@ -99,6 +99,7 @@ struct Reader<'a> {
     anchors: BTreeMap<usize, Node>,
     /// The total size of the values that aliases have repeated.
     copied_bytes: usize,
+    copied_bytes_max: usize,
 }
 
 impl Reader<'_> {
@@ -182,8 +183,8 @@ impl Reader<'_> {
         let node = self.anchors.get(&anchor);
         let node = node.ok_or_else(|| InvalidFile::at(line, "an alias refers to itself"))?;
         self.copied_bytes += node.size();
-        if self.copied_bytes > DEFINITION_BYTES_MAX {
-            let message = format!("aliases repeat more than {DEFINITION_BYTES_MAX} bytes");
+        if self.copied_bytes > self.copied_bytes_max {
+            let message = format!("aliases repeat more than {} bytes", self.copied_bytes_max);
             return Err(InvalidFile::at(line, message));
         }
         Ok(node.value.clone())

@@ -1,5 +1,6 @@
 //! The desired state of volumes and reservations, from the file to the state.
 
+use agent_protocol::copy::{Contents, Fill};
 use agent_protocol::transfer::Scheme;
 use master_core::state::command::moves::{MoveCommand, MoveSubject};
 use master_core::state::desired::{self, Catalog};
@@ -7,6 +8,7 @@ use master_core::state::operations::transactions::Member;
 
 use super::*;
 use crate::file::desired::parse;
+use crate::file::export::export;
 
 fn volume(keys: &str) -> String {
     format!("volumes: [{{id: v, role: data, {keys}}}]\n")
@@ -16,14 +18,14 @@ fn reservation(keys: &str) -> String {
     format!("reservations: [{{name: r, role: data, {keys}}}]\n")
 }
 
-struct Rig {
-    world: World,
+pub(super) struct Rig {
+    pub(super) world: World,
     catalog: Catalog,
     allows_data_loss: bool,
 }
 
 impl Rig {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let world = World::new(&["rack:a", "rack:b"]);
         Self { world, catalog: Catalog::default(), allows_data_loss: false }
     }
@@ -40,7 +42,13 @@ impl Rig {
         };
         let plan = self.catalog.plan(&world.state, &items, context);
         assert_eq!(plan, Catalog::default().plan(&world.state, &items, context));
-        plan.map_err(|(item, refusal)| format!("{item} {refusal}"))
+        if !plan.refusals.is_empty() {
+            let lines = plan.refusals.iter().map(|(item, refusal)| format!("{item} {refusal}"));
+            return Err(Vec::from_iter(lines).join("\n"));
+        }
+        let mut whole = desired::Plan::join(plan.generation, &plan.items);
+        whole.declaration.report.awaited = plan.awaited;
+        Ok(whole)
     }
 
     fn commit(&mut self, plan: desired::Plan) -> Result<(), String> {
@@ -58,7 +66,7 @@ impl Rig {
 
     /// Applies a file, which must then be unchanged. `expected` is part of the report or refusal.
     #[track_caller]
-    fn check(&mut self, text: &str, expected: &str) {
+    pub(super) fn check(&mut self, text: &str, expected: &str) {
         let found = self.plan(text).map(|plan| {
             let lines = Vec::from_iter(plan.declaration.report.items.iter().map(|it| {
                 let agent = it.agent_id.as_ref().map_or("-", AgentId::as_str);
@@ -67,10 +75,16 @@ impl Rig {
             }));
             self.commit(plan).unwrap();
             assert!(!self.plan(text).unwrap().declaration.has_changes(), "{text}");
+            let exported = self.export();
+            assert!(!self.plan(&exported).unwrap().declaration.has_changes(), "{exported}");
             lines.join("; ")
         });
         let (Ok(found) | Err(found)) = found;
         assert!(found.contains(expected), "{text}: {found}");
+    }
+
+    fn export(&self) -> String {
+        json!(export(&self.world.state, &|_| true)).to_string()
     }
 
     fn start_move(&mut self) {
@@ -94,8 +108,10 @@ fn a_volume_is_created_resized_and_removed_with_its_disk() {
         ("size: 64, agent: h1", false, "matches both c-S0 and c-S1"),
         ("size: 64, agent: S7", false, "'S7', which does not exist"),
         ("size: 64, attributes: {rack: b}, protected: true", false, "Created c-S1"),
-        ("size: 64, agent: S0", true, "volume data/v is on agent c-S1, but the file has `agent"),
-        ("size: 64, attributes: {rack: a}", true, "has `attributes: {rack: a}`"),
+        ("size: 64, agent: S0", true, "rack:b -> none, is on agent c-S1, but the file has `agent"),
+        ("size: 96, agent: S0", true, "volume data/v is on agent c-S1, but the file has `agent"),
+        ("size: 32, attributes: {rack: a}", true, "data/v is on agent c-S1, which does not meet"),
+        ("size: 64, attributes: {rack: a}", true, "a file never moves data"),
         ("size: 64, path: other", true, "has the path 'v'"),
         ("size: 1GiB, agent: S1", false, "Changed c-S1 size: 64MiB -> 1GiB"),
         ("size: 2GiB", false, "needs disk 1GiB on agent c-S1, which has none"),
@@ -148,6 +164,72 @@ fn a_reservation_counts_the_volume_that_was_made_of_it() {
 }
 
 #[test]
+fn nested_volumes_share_the_agent_of_their_reservation_and_add_to_its_disk() {
+    let mut rig = Rig::new();
+    rig.allows_data_loss = true;
+    for (volumes, expected) in [
+        ("{id: v, size: 600}, {id: w, size: 600}", "at best, it needs disk 600MiB on agent c-S0"),
+        ("{id: v, size: 64, disk: mount}", "with `disk: mount` on agent c-S0, which has none"),
+        ("{id: v, size: 64}", "disk: none -> 16MiB; Created c-S0 size: none -> 64MiB"),
+        ("{id: v, size: 96}, {id: w, size: 16}", "64MiB -> 96MiB; Created c-S0"),
+        ("{id: v, size: 96, disk: mount}", "on a disk that does not meet `disk: mount`"),
+        ("{id: w, absent: true}", "Unchanged c-S0 ; Removed c-S0"),
+    ] {
+        let keys = format!("resources: {{cpus: 1, disk: 16}}, volumes: [{volumes}]");
+        rig.check(&reservation(&keys), expected);
+    }
+    rig.check(&reservation("resources: {cpus: 1, disk: 112}"), "Unchanged");
+    rig.check(&reservation("resources: {cpus: 1}, labels: {a: b}"), "has `labels: {}`");
+    let other = reservation("volumes: [{id: v, size: 96}]").replace("name: r", "name: s");
+    rig.check(&other, "exists in another reservation on agent c-S0");
+    rig.check(&reservation("absent: true, volumes: []"), "the disk of its volume 'v'");
+    rig.check(&reservation("absent: true, volumes: [{id: v}]"), "Removed");
+    assert_eq!(rig.world.reserved(0), "");
+    let apart = volume("size: 64, agent: S1").replace("id: v", "id: r");
+    rig.check(&(apart + &reservation("agent: S0, resources: {cpus: 1}")), "no task can use both");
+}
+
+#[test]
+fn a_group_is_spread_across_files_and_snapshots() {
+    let mut rig = Rig::new();
+    let replica = |id: &str, keys: &str| {
+        let keys = format!("{keys}, spread: {{group: g, by: rack}}");
+        volume(&keys).replace("id: v", &format!("id: {id}")) + "---\n"
+    };
+    rig.check(&volume("size: 512, agent: S1"), "Created c-S1");
+    rig.check(&replica("a", "size: 16"), "Created c-S0");
+    rig.world.state = codec::from_chunks(codec::chunks(&rig.world.state.snapshot())).unwrap();
+    let three = ["b", "c", "d"].map(|id| replica(id, "size: 16")).concat();
+    assert_eq!(rig.plan(&three).unwrap_err().matches("does not meet `spread").count(), 2);
+    rig.check(&replica("b", "size: 16"), "Created c-S1");
+    rig.check(&replica("v", "size: 512"), "is on agent c-S1, which does not meet `spread");
+    rig.allows_data_loss = true;
+    rig.check(&(replica("c", "size: 16") + &replica("a", "absent: true")), "Created c-S0");
+    assert_eq!(rig.world.state.spread_group(&Role::parse("data").unwrap(), "g").count(), 3);
+}
+
+#[test]
+fn a_reservation_without_a_name_is_adopted_and_returns_with_its_labels() {
+    let mut rig = Rig::new();
+    let file = "reservations: [{role: data/db, principal: fw, labels: [{a: b}, {a: null}], \
+                parents: [{role: data}], resources: {cpus: 1}, volumes: [{id: v, size: 64}]}]";
+    for (agent_id, operation) in rig.plan(file).unwrap().operations {
+        let operation_id = rig.world.fresh_id();
+        rig.world.apply(CommandKind::Operate { agent_id, operation_id, operation });
+    }
+    rig.world.obey();
+    let made = rig.world.state.agent(&agent(0)).unwrap().total.checkpointed();
+    assert!(made.iter().all(|it| it.reservations[1].labels.as_slice().len() == 2));
+    rig.check(file, "Unchanged c-S0 ; Unchanged c-S0");
+    rig.world.apply(CommandKind::MarkGone { agent_id: agent(0) });
+    rig.world.principal = Some(Principal::new("admin"));
+    rig.check(file, "which is gone, and starts empty; confirm");
+    rig.allows_data_loss = true;
+    rig.check(file, "Created c-S1");
+    assert_eq!(rig.world.state.agent(&agent(1)).unwrap().total.checkpointed(), made);
+}
+
+#[test]
 fn another_principal_finds_the_same_items() {
     let mut rig = Rig::new();
     rig.world.principal = Some(Principal::new("alice"));
@@ -156,6 +238,47 @@ fn another_principal_finds_the_same_items() {
     rig.check(&volume("size: 96"), "Changed");
     rig.check(&reservation("resources: {cpus: 1}"), "Unchanged");
     rig.check(&reservation("resources: {cpus: 2}"), "another principal");
+    rig.check(&reservation("resources: {cpus: 2}, principal: eve"), "has the principal 'alice'");
+    let file = reservation("resources: {cpus: 2}, principal: alice, volumes: [{id: w, size: 16}]");
+    let operations = rig.plan(&file).unwrap().operations;
+    assert_eq!(desired::reversals(&operations, rig.world.principal.as_ref()).len(), 3);
+    rig.check(&file, "cpus: 1 -> 2; Created");
+}
+
+#[test]
+fn an_export_makes_the_same_items_in_an_empty_cluster() {
+    let file = "
+volumes: [{id: v, role: data, size: 1.5MiB, attributes: {rack: b}, protected: true}]
+reservations:
+- {name: r, role: data, resources: {cpus: 0.5}, spread: {group: g, by: rack}, labels: {a: b}}
+- role: data/x
+  principal: orders
+  parents: [{role: data}]
+  labels: [{k: '1'}, {k: null}]
+  resources: {disk: 16}
+  volumes: [{id: w, size: 16, path: data, shared: true}]
+";
+    let (mut first, mut second) = (Rig::new(), Rig::new());
+    first.check(file, "Created");
+    second.check(&first.export(), "Created");
+    assert!(!second.plan(file).unwrap().declaration.has_changes());
+    assert_eq!(second.export(), first.export());
+    assert!(!first.export().contains("holdfast."));
+}
+
+#[test]
+fn a_plan_is_divided_only_if_it_exceeds_one_transaction() {
+    let (operations, reports) = {
+        let plan = Rig::new().plan(&volume("size: 64")).unwrap();
+        (plan.operations, plan.declaration.report.items)
+    };
+    let created = desired::ItemPlan { operations, reports, ..Default::default() };
+    for (count, sizes) in [(0, vec![0]), (512, vec![512]), (513, vec![128, 128, 128, 128, 1])] {
+        let mut items = vec![created.clone(); count];
+        items.push(desired::ItemPlan::default());
+        let plan = desired::FilePlan { items, ..Default::default() };
+        assert_eq!(Vec::from_iter(plan.batches().iter().map(Vec::len)), sizes);
+    }
 }
 
 #[test]
@@ -241,9 +364,10 @@ fn duplicates_and_the_volumes_of_services_are_refused() {
         let operation_id = rig.world.fresh_id();
         rig.world.apply(CommandKind::Operate { agent_id, operation_id, operation });
     }
-    rig.check(&volume("size: 64, agent: S0"), "more than once, on agents c-S0 and c-S1");
+    rig.check(&volume("size: 64"), "more than once, on agents c-S0 and c-S1");
+    rig.check(&volume("size: 96, agent: S1"), "Changed c-S1");
     rig.world.deploy(&json!({}));
-    for id in ["db-0-data", "db-7-data"] {
+    for id in ["db-0-data", "db-1-data"] {
         let file = format!("volumes: [{{id: {id}, role: data, size: 64}}]");
         rig.check(&file, &format!("volume data/{id} belongs to service 'db'"));
     }
@@ -270,10 +394,37 @@ fn a_file_is_read_as_it_was_saved_or_refused_with_its_line() {
         (volume("size: 64").replace("id: v", "id: v\u{200b}"), "\\u{200b}"),
         (volume("size: 64") + "---\n" + &volume("absent: true"), "already on line 1"),
         (reservation("resources: {cpu: 1}"), "did you mean 'cpus'"),
+        (reservation("volumes: [{id: v, size: 64, agent: S0}]"), "belongs to the reservation"),
+        (reservation("volumes: [{id: v, size: 64}]") + &volume("size: 64"), "already on line"),
+        (reservation("resources: {cpus: 1}, disk: mount"), "move it to a volume"),
+        (volume("size: 64, spread: rack"), "{group: kafka, by: rack}"),
+        (volume("size: 64, labels: {holdfast.name: x}"), "the masters set this label"),
+        (volume("size: 64, principal: "), "principal: expected"),
         (reservation("resources: {}"), "absent: true"),
         (file(&json!({})), "holdfast service apply"),
     ] {
         let error = parse(&text).unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn only_a_complete_stamp_of_the_new_volume_ends_its_wait_for_an_import() {
+    let (mut rig, file) = (Rig::new(), volume("size: 64, agent: S0, await_import: true"));
+    let is_withheld = |rig: &Rig| !rig.world.state.agent(&agent(0)).unwrap().withheld().is_empty();
+    rig.check(&file, "waits for an import");
+    rig.world.obey();
+    for (contents, used_seq, waits) in [
+        (Contents::Filling(Fill::Restore), 3, true),
+        (Contents::Complete, 1, true),
+        (Contents::Complete, 3, false),
+    ] {
+        let state = rig.world.state.clone();
+        rig.world.register_with(&state, 0, false, |it| {
+            it.copies[0].stamp.contents = contents;
+            it.copies[0].stamp.used_seq.0 = used_seq;
+        });
+        rig.check(&file, "Unchanged");
+        assert_eq!(is_withheld(&rig), waits, "{contents:?} {used_seq}");
     }
 }

@@ -32,7 +32,14 @@ pub(super) fn check_index(state: &State) {
         }
     }
     sites.sort_by_key(|it| (it.index, it.agent_id.clone()));
-    assert_eq!(Vec::from_iter(Holdings::of(state, "db").all_sites()), Vec::from_iter(&sites));
+    let mut indexed = Vec::from_iter(Holdings::of(state, "db").all_sites().cloned());
+    // Borrowed volumes come from the record.
+    indexed.retain_mut(|site| {
+        let count = site.parts.len();
+        site.parts.retain(|it| owner(&it.1).is_some());
+        count == 0 || !site.parts.is_empty()
+    });
+    assert_eq!(indexed, sites);
     let holders = state.agents().filter(|agent| {
         agent.total.iter().filter_map(owner).any(|it| (it.service, it.index) == ("db", 0))
     });

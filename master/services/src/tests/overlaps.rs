@@ -119,12 +119,12 @@ fn a_failed_drain_is_dismissed_by_a_cancel_or_a_reactivation() {
         grace: Duration::ZERO,
         moves_reservations: false,
     });
-    let request = DrainRequest { copy, max_grace: None, mark_gone: false, overrides_budget: false };
+    let request = DrainRequest { copy, ..DrainRequest::default() };
     let phase = |world: &World| world.state.drains().next().unwrap().1.phase.clone();
     for command in [drain(DrainAction::Cancel), CommandKind::Reactivate { agent_id: agent(0) }] {
         let mut world = World::at_level(level::DISRUPTION_BUDGET, &[""; 2]);
         world.deploy(&json!({"instances": 1}));
-        world.apply(drain(DrainAction::Start(request)));
+        world.apply(drain(DrainAction::Start(request.clone())));
         world.restore(world.state.clone());
         drop(world.try_apply(command.clone()));
         assert!(matches!(phase(&world), DrainPhase::Failed(_)), "an earlier level keeps it");

@@ -418,7 +418,8 @@ fn absent_agent_can_be_skipped_and_reopens_the_restore() {
 
 #[test]
 fn volume_with_the_id_of_an_instance_is_used_or_named() {
-    for has_labels in [false, true] {
+    let (old, new) = (level::BORROWED_VOLUMES - 1, level::BORROWED_VOLUMES);
+    for (has_labels, level) in [(false, old), (false, new), (true, new)] {
         let model = deployed().state;
         let mut volume = model.agent(&agent(0)).unwrap().total.volumes().next().unwrap().clone();
         if !has_labels {
@@ -426,12 +427,12 @@ fn volume_with_the_id_of_an_instance_is_used_or_named() {
             top.labels = Labels::default();
             volume.reservations = vec![top].into();
         }
-        let mut world = World::new(&["", ""]);
+        let mut world = World::at_level(level, &["", ""]);
         let (resources, source) = (vec![volume.to_plain_disk()], Vec::new());
         world.apply(rig::operate(agent(1), "reserve", Operation::Reserve { resources, source }));
         world.apply(rig::operate(agent(1), "create", Operation::Create { volumes: vec![volume] }));
         world.deploy(&json!({"instances": 1}));
-        if has_labels {
+        if level == new {
             assert_eq!((world.runs_on(), world.reclaim()), (vec![agent(1)], 1));
         } else {
             assert_eq!((world.runs_on(), world.reclaim()), (vec![], 1));

@@ -4,13 +4,14 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::response::Response;
+use resources::cluster::attribute::AttributeValue;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, LogIndex};
 use resources::types::time::Timestamp;
 use schema::filters::{self, GONE};
 use schema::{
     AgentActivation, AgentPresence, Digest, Drain, Leader, Quarantine, RaftRole, Server,
-    WithAbsence,
+    WithAbsence, WithAttributes,
 };
 
 use super::reconcile;
@@ -27,6 +28,8 @@ use crate::state::agents::Agent;
 use crate::state::agents::activation::Activation;
 use crate::state::agents::gone::GoneAgent;
 use crate::state::agents::presence::Presence;
+
+type Entry = WithAttributes<WithAbsence<schema::Agent>>;
 
 /// Returns this master's own status. Never redirected.
 pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
@@ -96,9 +99,21 @@ pub(crate) fn agents(app: &App, view: &View, request: &ApiRequest) -> Result<Res
     selection.respond(request, entries)
 }
 
-fn with_absence(viewer: &Viewer<'_>, view: &View, agent: &Agent) -> WithAbsence<schema::Agent> {
+fn with_absence(viewer: &Viewer<'_>, view: &View, agent: &Agent) -> Entry {
     let entry = entry(viewer, agent, view.is_connected(&agent.id), view.now);
-    WithAbsence::new(entry, absences::render(view, agent))
+    with_attributes(WithAbsence::new(entry, absences::render(view, agent)), agent)
+}
+
+fn with_attributes(entry: WithAbsence<schema::Agent>, agent: &Agent) -> Entry {
+    let attributes = agent.info.attributes.iter().map(|attribute| {
+        let value = match &attribute.value {
+            AttributeValue::Scalar(scalar) => scalar.to_f64().to_string(),
+            AttributeValue::Ranges(ranges) => ranges.to_string(),
+            AttributeValue::Text(text) => text.clone(),
+        };
+        (attribute.name.as_str().to_owned(), value)
+    });
+    WithAttributes::new(entry, attributes.collect())
 }
 
 /// Returns whether the agent may have an absence, which only a full view can tell.
@@ -188,7 +203,7 @@ pub(crate) async fn agent(
     } else {
         let agent = read.agent.ok_or_else(unknown)?;
         let entry = entry(&app.viewer(request), &agent, read.is_connected, read.now);
-        (read.applied, WithAbsence::new(entry, None))
+        (read.applied, with_attributes(WithAbsence::new(entry, None), &agent))
     };
     let mut response = json(request, &entry)?;
     staleness::add_headers(&app.handle, consistency, applied, &mut response);

@@ -126,9 +126,11 @@ async fn list<E: Entry>(
     let compares_copies = selection.take(ONLY_COPY).is_some();
     let filter = EntryFilter { selection, role, viewer: app.viewer(request) };
     let id = one.as_ref().and_then(|it| AgentId::parse(it).ok());
+    // The command line shows ids by their last part, such as `S0`.
+    let suffix = one.as_ref().filter(|it| !it.contains('-')).map(|it| format!("-{it}"));
     // The single-agent read is the most frequent and rarely needs a snapshot of the state.
     let read = match &id {
-        Some(id) if !compares_copies => {
+        Some(id) if !compares_copies && suffix.is_none() => {
             Some(app.read_with_retry(request, || app.handle.agent(id, consistency)).await?)
         }
         _ => None,
@@ -143,7 +145,9 @@ async fn list<E: Entry>(
         }
         _ => {
             let view = app.view(request, consistency).await?;
-            let all = one.is_none().then(|| view.state.agents()).into_iter().flatten();
+            let scans = one.is_none() || suffix.is_some();
+            let all = scans.then(|| view.state.agents()).into_iter().flatten();
+            let all = all.filter(|it| it.id.as_str().ends_with(suffix.as_deref().unwrap_or("")));
             let agents = all.chain(id.as_ref().and_then(|id| view.state.agent(id)));
             let entries = |agent| entries(&filter.viewer, agent, view.now, Some(&view));
             let found = agents.flat_map(|agent| filter.apply(agent, entries(agent)));
@@ -258,7 +262,8 @@ fn volume(
         unavailable,
         protected: matches!(safeguard, Some(Safeguard::Protected)),
         move_id: agent.move_of(reserved).map(|id| id.0),
-        incoming: safeguard.is_none() && !superseded && agent.is_inactive_copy(reserved),
+        incoming: safeguard.is_none() && !superseded && agent.is_inactive_copy(reserved)
+            || agent.awaits_import(reserved),
         superseded,
         restorable_for: match safeguard {
             Some(Safeguard::Trashed { until, .. }) => Some(until.since(now).as_secs_f64()),

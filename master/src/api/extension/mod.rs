@@ -6,7 +6,7 @@
 //! - `overview.rs`: a fixed-size cluster summary
 //! - `inventory.rs`: reservations and volumes
 //! - `operations.rs`, `transaction.rs`: operation status and atomic transactions
-//! - `desired.rs`: the desired state of volumes and reservations
+//! - `desired/`: the desired state of volumes and reservations
 //! - `explain/`: why a reservation, volume or offer is not possible
 //! - `safeguard.rs`, `leases.rs`, `purges.rs`: volume protection, lease renewal, bulk release
 //! - `reconcile.rs`: resolves differences between an agent's disk and the log

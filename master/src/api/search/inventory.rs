@@ -101,6 +101,7 @@ impl VolumeRow<'_> {
             Some(Safeguard::Trashed { .. }) => "trash",
             None if agent.superseded().any(|(_, kept)| kept == volume) => "superseded",
             None if agent.is_inactive_copy(volume) => "incoming",
+            _ if agent.awaits_import(volume) => "incoming",
             _ if agent.move_of(volume).is_some() => "moving",
             _ if is_pending() => "pending",
             Some(Safeguard::Protected) => "protected",

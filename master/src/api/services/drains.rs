@@ -21,14 +21,13 @@ use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::admin::{self, agent_not_found};
 use crate::auth::{Action, Forbidden, Viewer};
-use crate::jobs::targets::Planner;
+use crate::jobs::targets::{Planner, check_intact};
 use crate::leader::{Consistency, View};
 use crate::state::command::moves::{
     CopyOptions, DrainAction, DrainRequest, MoveCommand, MoveRequest,
 };
 use crate::state::command::service::Disruption;
 use crate::state::jobs::drains::{DrainJob, DrainPhase, DrainStep};
-use crate::state::services::holdings::owner;
 use crate::state::{self, Activation, Agent, CommandKind, Framework, Rejection, State};
 
 /// Maximum number of moves that are tried before a drain starts.
@@ -47,7 +46,7 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let agent_id =
         AgentId::parse(&body.agent_id).map_err(|it| ApiError::invalid("agent_id", it))?;
     let wanted = parameters(&body, request.flag("force")?)?;
-    let kind = command(&agent_id, DrainAction::Start(wanted));
+    let kind = command(&agent_id, DrainAction::Start(wanted.clone()));
     request.set_command(&kind);
     authorize(app, request, Action::DrainAgent, "drain")?;
     if wanted.mark_gone {
@@ -56,13 +55,18 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     app.check_level(kind.required_level())?;
     let view = app.view(request, Consistency::Linearizable).await?;
     let agent = view.state.agent(&agent_id).ok_or_else(agent_not_found)?;
-    if wanted.copy.is_some() && roles(agent, &wanted).next().is_some() {
-        roles(agent, &wanted).try_for_each(|role| moves::authorize(app, request, role))?;
+    if wanted.copy.is_some() && roles(&view.state, agent, &wanted).next().is_some() {
+        roles(&view.state, agent, &wanted)
+            .try_for_each(|role| moves::authorize(app, request, role))?;
         moves::scheme(&view, &agent_id)?;
+    }
+    if let Some(target) = &wanted.target {
+        let unknown = || ApiError::NotFound(format!("No agent {target} found for 'to'"));
+        view.state.agent(target).ok_or_else(unknown)?;
     }
     // A running drain takes new parameters even while it has no target.
     if options.run_mode == RunMode::DryRun || !view.state.is_evacuating(agent) {
-        let plan = preview(&view, request, agent, wanted).map_err(|rejection| {
+        let plan = preview(&view, request, agent, &wanted).map_err(|rejection| {
             ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
         })?;
         if options.run_mode == RunMode::DryRun {
@@ -113,6 +117,13 @@ fn parameters(body: &StartDrain, is_forced: bool) -> Result<DrainRequest, ApiErr
         let text = "'bytes_per_second' and 'grace' apply only with 'move_volumes'";
         return Err(ApiError::bad_request(text));
     }
+    if !has_moves && body.to.is_some() {
+        return Err(ApiError::bad_request("'to' applies only with 'move_volumes'"));
+    }
+    if body.to.as_ref() == Some(&body.agent_id) {
+        return Err(ApiError::bad_request("'to' names the agent to drain; choose another one"));
+    }
+    let target = body.to.as_ref().map(AgentId::parse).transpose();
     let bytes_per_second = moves::check_rate(body.bytes_per_second)?;
     let grace = moves::grace(body.grace.as_deref())?;
     let copy = CopyOptions { bytes_per_second, grace, moves_reservations };
@@ -123,6 +134,7 @@ fn parameters(body: &StartDrain, is_forced: bool) -> Result<DrainRequest, ApiErr
         max_grace: max_grace.map_err(malformed)?,
         mark_gone: body.mark_gone,
         overrides_budget: body.force || is_forced,
+        target: target.map_err(|error| ApiError::invalid("to", error))?,
     })
 }
 
@@ -132,7 +144,7 @@ fn preview(
     view: &View,
     request: &ApiRequest,
     agent: &Agent,
-    wanted: DrainRequest,
+    wanted: &DrainRequest,
 ) -> Result<DrainPreview, Rejection> {
     let apply = |draft: &mut State, kind| match try_on(draft, view, request, kind) {
         state::Response::Rejected(rejection) => Err(rejection),
@@ -140,7 +152,7 @@ fn preview(
     };
     let mut draft = State::clone(&view.state);
     let mut plan = DrainPreview { dry_run: true, targets: BTreeMap::new(), warnings: Vec::new() };
-    apply(&mut draft, command(&agent.id, DrainAction::Start(wanted)))?;
+    apply(&mut draft, command(&agent.id, DrainAction::Start(wanted.clone())))?;
     let Some(copy) = wanted.copy else { return Ok(plan) };
     for subject in draft.subjects_on(agent).into_iter().take(PREVIEWED_MOVES_MAX) {
         let name = subject.name().to_owned();
@@ -148,12 +160,16 @@ fn preview(
             plan.targets.insert(name, job.request.target.to_string());
             continue;
         }
+        if let Err(reason) = check_intact(agent, &subject) {
+            plan.warnings.push(reason);
+            continue;
+        }
         let planner = Planner {
             state: &draft,
             scheme: &|id| view.transfer_scheme(id),
             features: &|id| view.features(id),
         };
-        let planned = planner.evacuate(&agent.id, subject, copy, &[])?;
+        let planned = planner.evacuate(&agent.id, subject, copy, wanted.target.as_ref(), &[])?;
         plan.warnings.extend(moves::warnings(&draft, &planned));
         plan.targets.insert(name, planned.target.to_string());
         apply(&mut draft, CommandKind::Move(MoveCommand::Start(Box::new(planned))))?;
@@ -191,10 +207,14 @@ fn authorize(
 }
 
 /// Returns the roles of the services and reservations that a drain concerns, with repeats.
-fn roles<'a>(agent: &'a Agent, drain: &DrainRequest) -> impl Iterator<Item = &'a Role> {
+fn roles<'a>(
+    state: &'a State,
+    agent: &'a Agent,
+    drain: &DrainRequest,
+) -> impl Iterator<Item = &'a Role> {
     let stacks = drain.moves_reservations().then(|| agent.movable_reservations());
     let others = stacks.into_iter().flatten().filter_map(|stack| Some(&stack.last()?.role));
-    let of_services = agent.total.iter().filter(|it| owner(it).is_some());
+    let of_services = agent.total.iter().filter(|it| state.user_of(it).is_some());
     of_services.filter_map(Resource::reservation_role).chain(others)
 }
 
@@ -248,7 +268,9 @@ fn entry(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> Dra
 /// Returns whether a caller may view all roles and frameworks that the reason of a drain can name.
 pub(crate) fn is_visible(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> bool {
     let moved = job.moves.last().and_then(|id| view.state.find_move(*id)).map(|it| &it.role);
-    roles(agent, &job.request).chain(moved).all(|role| viewer.can_view_role(role.as_str()))
+    roles(&view.state, agent, &job.request)
+        .chain(moved)
+        .all(|role| viewer.can_view_role(role.as_str()))
         && awaited(&view.state, agent).is_none_or(|(it, _)| viewer.can_view_framework(&it.info))
 }
 
@@ -284,7 +306,7 @@ fn delay_of_moves(view: &View, agent: &Agent, job: &DrainJob) -> Option<Delay> {
                 scheme: &|id| view.transfer_scheme(id),
                 features: &|id| view.features(id),
             };
-            Some((Some(WaitCause::NoTarget), planner.next_move(&agent.id, job, subjects).err()?))
+            Some((Some(WaitCause::NoTarget), planner.next_move(agent, job, subjects).err()?))
         }
         DrainStep::Enter(_) => None,
     }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use resources::operation::{Operation, validate};
+use resources::resource::value::{Scalar, Value};
 use resources::resource::{Resource, lease};
 use resources::types::id::{AgentId, Principal};
 
@@ -15,6 +16,7 @@ use crate::api::request::options::RunMode;
 use crate::leader::Consistency;
 use crate::state::command::level;
 use crate::state::command::rejection::Rejection;
+use crate::state::desired::{Declaration, reversals};
 use crate::state::operations::name;
 use crate::state::operations::transactions::extended_stack;
 use crate::state::{Code, StateSnapshot};
@@ -46,6 +48,31 @@ pub(crate) async fn transaction(
         let named = request.principal.as_ref().filter(|_| extended.is_none());
         check(app, request, run_mode, named, target, state.as_deref())
             .map_err(|failure| ApiError::InTransaction { position, failure: Box::new(failure) })?;
+    }
+    Ok(())
+}
+
+/// Checks the plan of a desired state. Every permission is the caller's own, also for resources
+/// that record another principal.
+pub(crate) async fn declaration(
+    app: &App,
+    request: &ApiRequest,
+    operations: &[AgentOperation],
+    declaration: &Declaration,
+) -> Result<(), ApiError> {
+    let state = state_for_authorization(app, request, operations).await?;
+    for target in operations {
+        check(app, request, RunMode::Real, None, target, state.as_deref())?;
+    }
+    let principal = request.principal.as_ref();
+    // A placement changes without an operation, and needs the right to make its reservation.
+    let placed = declaration.placements.iter().map(|((stack, _), _)| {
+        let disk = Resource::plain("disk", Value::Scalar(Scalar::from_milli(1_000)));
+        let resources = vec![Resource { reservations: stack.clone(), ..disk }];
+        Operation::Reserve { resources, source: Vec::new() }
+    });
+    for implied in reversals(operations, principal).into_iter().chain(placed) {
+        app.config.authorizer.operation(principal, &implied, |it| Some(it.creator().cloned()))?;
     }
     Ok(())
 }

@@ -180,6 +180,26 @@ pub(crate) async fn admit_transaction(
     rest: &(impl serde::Serialize + Sync),
 ) -> Result<(), ApiError> {
     admission::transaction(app, request, run_mode, operations).await?;
+    check_limits(app, request, operations, rest).await
+}
+
+/// Like [`admit_transaction`], for the plan of a desired state.
+pub(crate) async fn admit_declaration(
+    app: &App,
+    request: &ApiRequest,
+    operations: &[AgentOperation],
+    declaration: &state::desired::Declaration,
+) -> Result<(), ApiError> {
+    admission::declaration(app, request, operations, declaration).await?;
+    check_limits(app, request, operations, declaration).await
+}
+
+async fn check_limits(
+    app: &App,
+    request: &ApiRequest,
+    operations: &[AgentOperation],
+    rest: &(impl serde::Serialize + Sync),
+) -> Result<(), ApiError> {
     // The leader would find this out only after trying every operation on its own thread.
     let bytes = encoded_bytes(&(operations, rest));
     if bytes > COMMAND_BYTES_MAX {

@@ -14,7 +14,6 @@ use crate::leader::{Consistency, Request};
 use crate::state::command::service::{
     Disruption, FreezeStep, ServiceAction, ServiceCommand, ServiceRefusal,
 };
-use crate::state::services::holdings::owner;
 use crate::state::{CommandKind, Rejection};
 
 /// In a request, the step: `begin`, `renew` or `end`. In a response, that the freeze is counted.
@@ -36,7 +35,7 @@ pub(super) async fn begin(
     let state = &view.state;
     let user = || {
         let volume = state.agent(&grant.agent_id)?.total.find_volume(&grant.role, &grant.id)?;
-        let owner = owner(volume)?;
+        let owner = state.user_of(volume)?;
         let service = state.service(owner.service).filter(|_| state.has_budget())?;
         let task = state.live_tasks(service).remove(&owner.index)?;
         let has_volume = task.resources.iter().any(|it| it.volume_id() == Some(&grant.id));

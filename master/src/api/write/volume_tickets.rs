@@ -122,7 +122,9 @@ async fn check_volume(app: &App, request: &ApiRequest, grant: &Grant) -> Result<
     if is_exempt {
         return Ok(());
     }
+    let volumes = std::slice::from_ref(volume);
     agent
-        .check_not_moving(std::slice::from_ref(volume))
+        .check_not_moving(volumes)
+        .and_then(|()| if grant.is_import { Ok(()) } else { agent.check_imported(volumes) })
         .map_err(|it| ApiError::Rejected(Box::new(RejectionError::new(it, &app.viewer(request)))))
 }

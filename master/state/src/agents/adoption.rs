@@ -42,6 +42,7 @@ pub(crate) enum Retained {
     Lock(MoveId, Lock),
     /// Other agents already had volumes of this name, so such a volume is not its successor.
     SharedName(VolumeName),
+    Import(VolumeName, Seq),
 }
 
 impl State {
@@ -68,6 +69,7 @@ impl State {
             all.extend(creator.map(|it| Retained::Creator(name.clone(), it.clone())));
             all.extend(safeguard.map(|it| Retained::Safeguard(name.clone(), it.clone())));
         }
+        all.extend(own.imports.iter().map(|(name, seq)| Retained::Import(name.clone(), *seq)));
         all.extend(own.locks.iter().map(|(id, it)| Retained::Lock(*id, it.clone())));
         all.extend(self.names_used_elsewhere(agent).into_iter().map(Retained::SharedName));
         all
@@ -121,6 +123,7 @@ impl State {
                 Retained::Creator(name, id) => agent.ownership.creators.insert_mut(name, id),
                 Retained::Safeguard(name, it) => agent.ownership.safeguards.insert_mut(name, it),
                 Retained::Lock(id, lock) => agent.ownership.locks.insert_mut(id, lock),
+                Retained::Import(name, seq) => agent.ownership.imports.insert_mut(name, seq),
                 Retained::SharedName(name) => _ = outdated.remove(&name),
             }
         }

@@ -1,7 +1,7 @@
 //! Describes an agent that has lost its checkpoint, so that it can write a new one. This is a
 //! query: the state changes only when the agent then registers as usual.
 
-use agent_protocol::copy::{Contents, CopyReport, CopyStamp, Flaw};
+use agent_protocol::copy::{Contents, CopyReport, CopyStamp, Fill, Flaw};
 use agent_protocol::message::{AgentRecord, Fence, Registration};
 use resources::cluster::capability::Features;
 use resources::set::Resources;
@@ -102,8 +102,13 @@ impl State {
 /// filling a copy marks it again when it repeats its pass.
 fn copies(agent: &Agent, total: &Resources, used_seq: Seq) -> Vec<CopyReport> {
     let reports = total.volumes().filter_map(volume_name).map(|name| {
-        let contents =
-            if agent.is_copy_abandoned(&name) { Contents::Abandoned } else { Contents::Complete };
+        let contents = if agent.is_copy_abandoned(&name) {
+            Contents::Abandoned
+        } else if agent.ownership.imports.contains_key(&name) {
+            Contents::Filling(Fill::Restore)
+        } else {
+            Contents::Complete
+        };
         let flaw = Some(Flaw::Missing);
         let stamp = CopyStamp { contents, used_seq, flaw, ..CopyStamp::default() };
         CopyReport { role: name.0, volume_id: name.1, stamp, is_in_use: false }

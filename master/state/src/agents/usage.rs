@@ -68,7 +68,8 @@ impl Agent {
 
     /// Returns the resources withheld from offers: the trash, purge claims, expired leases, locks
     /// of moves, the volumes and ports that an unknown process may be using, volumes that may be
-    /// outdated after a restore, failed disks, and capacity that the machine lacks.
+    /// outdated after a restore or await an import, failed disks, and capacity that the machine
+    /// lacks.
     #[must_use]
     pub fn withheld(&self) -> Resources {
         let parts = [
@@ -77,6 +78,7 @@ impl Agent {
             self.possibly_used(),
             self.locked_by_jobs(),
             self.possibly_outdated(),
+            self.awaiting_import().collect(),
             self.on_failed_disks(),
             self.lacking_with_usage(),
         ];
@@ -91,6 +93,7 @@ impl Agent {
                 || self.is_expired(it)
                 || self.is_possibly_used(it)
                 || self.is_possibly_outdated(it)
+                || self.awaits_import(it)
                 || self.failed_disks.iter().any(|disk| disk.holds(it))
         });
         let claimed = self.claims().map(|(_, claimed)| claimed.subset(touched));

@@ -158,6 +158,7 @@ impl Reader {
             | Row::Events(_)
             | Row::Secret(_)
             | Row::Guarded(_)
+            | Row::Placement(_)
             | Row::Token(_)
             | Row::Rotation(_)
             | Row::Purge(_)
@@ -238,6 +239,7 @@ impl Reader {
             Row::Events(log) => self.state.addons.events.insert_mut(log.service.clone(), log),
             Row::Secret(secret) => self.state.addons.secrets.push(*secret),
             Row::Guarded(role) => self.state.reservations.guarded_roles.insert(role),
+            Row::Placement(row) => self.state.set_placement(&row.0, &row.1),
             Row::Rotation(step) => self.state.agents.rotation = step,
             Row::Token(token) => self.state.agents.tokens.insert_mut(token.id.clone(), *token),
             Row::Purge(purge) => self.state.reservations.purges.insert_mut(purge.id, *purge),

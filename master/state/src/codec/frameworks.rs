@@ -136,6 +136,7 @@ impl FrameworkReader {
             | Row::Gone(_)
             | Row::GoneHeld { .. }
             | Row::GoneRetained(_)
+            | Row::Placement(_)
             | Row::Forgotten { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)

@@ -22,7 +22,7 @@
 //! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role; Maintenance, Acls and Accounts if set
-//! DriverSecret*, by principal; Settings if set; Guarded*, by role
+//! DriverSecret*, by principal; Settings if set; Guarded*, by role; Placement*, by key
 //! Service*, Events*, by name; Secret*, the earlier versions first
 //! Token*, by id; Rotation if there was one; Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)* · GoneRetained*
@@ -80,6 +80,7 @@ use super::operations::idempotency::KeyEntry;
 use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
+use super::values::{DeclaredPlacement, PlacementKey};
 use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 
 pub use self::decode::from_chunks;
@@ -209,6 +210,7 @@ enum Row {
     Drain(Arc<DrainJob>),
     Backup(BackupRow),
     GoneRetained(Box<Retained>),
+    Placement(Box<(PlacementKey, DeclaredPlacement)>),
 }
 
 /// One hold of a stopping process. A process without holds has a single row with `hold: None`.
@@ -396,6 +398,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         let (checkpoint_id, forgotten) = (checkpoint_id.clone(), forgotten.clone());
         Row::Forgotten { checkpoint_id, forgotten }
     });
+    let placements = state.reservations.placements.iter();
     std::iter::once(Row::Head(Box::new(head(state))))
         .chain(state.agents().flat_map(agent_rows))
         .chain(settled)
@@ -420,6 +423,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         )
         .chain((state.settings().version > 0).then(|| Row::Settings(Arc::clone(state.settings()))))
         .chain(state.reservations.guarded_roles.iter().cloned().map(Row::Guarded))
+        .chain(placements.map(|(key, it)| Row::Placement(Box::new((key.clone(), it.clone())))))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
         .chain(state.addons.events.values().cloned().map(Row::Events))
         .chain(state.addons.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))

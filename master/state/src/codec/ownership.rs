@@ -32,6 +32,7 @@ pub(super) enum OwnershipRow {
     Withheld(VolumeName),
     Ruling(VolumeName, Ruling),
     Report(CopyReport),
+    Import(VolumeName, Seq),
 }
 
 pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> {
@@ -42,6 +43,7 @@ pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> 
         claims,
         locks,
         holds,
+        imports,
         reports,
         safeguards: _,
         volume_index: _,
@@ -61,7 +63,8 @@ pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> 
     let rulings = holds.rulings.iter().map(|(name, it)| OwnershipRow::Ruling(name.clone(), *it));
     let reports = reports.values().cloned().map(OwnershipRow::Report);
     let holds = hold.into_iter().chain(changed).chain(withheld).chain(rulings).chain(reports);
-    reservers.chain(creators).chain(leases).chain(claims).chain(locks).chain(holds)
+    let imports = imports.iter().map(|(name, seq)| OwnershipRow::Import(name.clone(), *seq));
+    reservers.chain(creators).chain(leases).chain(claims).chain(locks).chain(holds).chain(imports)
 }
 
 /// Reads one row. Returns `None` if it is out of place.
@@ -77,6 +80,7 @@ pub(super) fn read_row(ownership: &mut Ownership, row: OwnershipRow) -> Option<(
         OwnershipRow::Report(it) => {
             ownership.reports.insert_mut((it.role.clone(), it.volume_id.clone()), it);
         }
+        OwnershipRow::Import(name, seq) => ownership.imports.insert_mut(name, seq),
         OwnershipRow::Lock(id, lock) => ownership.locks.insert_mut(id, lock),
         OwnershipRow::Claim { id, scope, last_order } => {
             ownership

@@ -134,5 +134,16 @@ pub const HARDWARE_CHANGES: u32 = SELF_MANAGEMENT;
 pub const LAST_COPIES: u32 = SELF_MANAGEMENT;
 /// An absent agent has the start of its silence, and a planned absence restarts its timeout.
 pub const ABSENCES: u32 = SELF_MANAGEMENT;
+/// A restore keeps the placement on an agent where its instance has only kept volumes.
+pub const SPREAD_OF_RESTORES: u32 = SELF_MANAGEMENT;
 /// A gone agent keeps enough of its record that an operator can adopt it again.
 pub const ADOPTION: u32 = SELF_MANAGEMENT;
+/// Attributes match as they were typed. A drain takes a target, keeps declared placements, and
+/// leaves unavailable volumes behind.
+pub const AGENT_CHOICE: u32 = SELF_MANAGEMENT;
+/// A desired state keeps its placements, and can reserve for another principal.
+pub const PLACEMENTS: u32 = SELF_MANAGEMENT;
+/// A declared volume can wait for an import.
+pub const IMPORTS: u32 = SELF_MANAGEMENT;
+/// An instance uses an existing volume that has its id.
+pub const BORROWED_VOLUMES: u32 = SELF_MANAGEMENT;

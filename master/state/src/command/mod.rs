@@ -481,6 +481,12 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
+            Self::Declare { declaration: it, .. }
+                if it.names_owners || !it.placements.is_empty() =>
+            {
+                level::PLACEMENTS
+            }
+            Self::Declare { declaration: it, .. } if !it.imports.is_empty() => level::IMPORTS,
             Self::Declare { .. } => level::DESIRED_STATE,
             Self::AdoptGone { .. } => level::ADOPTION,
             Self::Secret(_) => level::SECRETS,

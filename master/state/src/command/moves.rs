@@ -55,7 +55,7 @@ pub enum DrainAction {
 }
 
 /// The parameters of a drain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainRequest {
     /// How instances move to other agents first. `None` stops them where they are.
     pub copy: Option<CopyOptions>,
@@ -65,6 +65,9 @@ pub struct DrainRequest {
     pub mark_gone: bool,
     /// Whether instances stop regardless of their disruption budgets.
     pub overrides_budget: bool,
+    /// The target of all moves. `None` lets the leader choose one for each.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<AgentId>,
 }
 
 /// The parameters that all moves of a drain share.
@@ -120,6 +123,9 @@ pub enum MoveSubject {
         name: String,
         /// The labels of its reservations.
         labels: Vec<Label>,
+        /// Its borrowed volumes, which move with their labelled reservations.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        borrowed: Vec<(Role, VolumeId)>,
     },
     /// All resources and volumes of a labelled reservation, with its id on the source.
     Reservation(ReservationId, Stack),
@@ -146,7 +152,9 @@ impl MoveCommand {
             } else {
                 matches!(self, Self::Drain(_, DrainAction::Start(it)) if it.moves_reservations())
             };
-        if has_reservations {
+        if matches!(self, Self::Drain(_, DrainAction::Start(it)) if it.target.is_some()) {
+            level::AGENT_CHOICE
+        } else if has_reservations {
             level::WHOLE_RESERVATIONS
         } else if is_forced || matches!(self, Self::Drain(..)) {
             level::DISRUPTION_BUDGET
@@ -204,7 +212,8 @@ impl fmt::Display for MoveCommand {
                 let all = flag(request.moves_reservations(), " of reservations");
                 let force = flag(request.overrides_budget, " by force");
                 let gone = flag(request.mark_gone, " then gone");
-                write!(f, "drain {agent_id}{moves}{all}{force}{gone}")
+                let to = request.target.as_ref().map(|it| format!(" to {it}")).unwrap_or_default();
+                write!(f, "drain {agent_id}{moves}{all}{to}{force}{gone}")
             }
             Self::Drain(agent_id, DrainAction::Cancel) => write!(f, "cancel-drain {agent_id}"),
             Self::Drain(agent_id, DrainAction::Advance) => write!(f, "advance-drain {agent_id}"),

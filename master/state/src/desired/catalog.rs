@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use resources::containers::trie::Trie;
 use resources::operation::Operation;
-use resources::resource::Resource;
+use resources::resource::stack::Stack;
 use resources::resource::value::Scalar;
+use resources::resource::{Reservation, Resource};
 use resources::types::id::AgentId;
 
-use super::{ItemKind, ItemName};
+use super::{ItemKind, ItemName, PlacementKey};
 use crate::addons::jobs::room::Room;
 use crate::{Agent, AgentStatus, State};
 
@@ -19,8 +20,15 @@ use crate::{Agent, AgentStatus, State};
 #[derive(Default)]
 pub struct Catalog {
     version: Trie<AgentId, Arc<Agent>>,
-    items: BTreeSet<(ItemName, Option<(AgentId, Resource)>)>,
+    items: BTreeSet<(Subject, Option<AgentId>, Option<Resource>)>,
     agents: BTreeSet<(Key, Option<AgentId>)>,
+}
+
+/// The identity of an item, apart from its agent.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    Name(ItemName),
+    Stack(Stack),
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,26 +38,31 @@ pub(super) enum Key {
     /// The agent may have resources that the log lacks.
     Unreconciled,
     /// The agent has yet to confirm the DESTROY of a volume.
-    Destroying(ItemName),
+    Destroying(Subject),
     /// An unreserved and unused amount.
     Free(String, Reverse<Scalar>),
 }
 
 /// Returns the item of this kind that a resource's bottom reservation was made for.
 pub(super) fn labelled(resource: &Resource, kind: ItemKind) -> Option<ItemName> {
-    let bottom = resource.reservations.first()?;
+    named(resource.reservations.first()?, kind)
+}
+
+fn named(bottom: &Reservation, kind: ItemKind) -> Option<ItemName> {
     let label = bottom.labels.as_slice().iter().find(|it| it.key.as_str() == kind.label())?;
     Some(ItemName { kind, role: bottom.role.clone(), name: label.value.as_ref()?.to_string() })
 }
 
 /// Returns the items that a resource is part of. Unused disk under a volume's label counts.
-pub(super) fn items_of(resource: &Resource) -> impl Iterator<Item = ItemName> {
+pub(super) fn subjects_of(resource: &Resource) -> Vec<Subject> {
     let kind = ItemKind::Volume;
     let volume = match resource.reservation_role().zip(resource.volume_id()) {
         Some((role, id)) => Some(ItemName { kind, role: role.clone(), name: id.to_string() }),
         None => labelled(resource, kind).filter(|_| !resource.is_refined()),
     };
-    volume.into_iter().chain(labelled(resource, ItemKind::Reservation))
+    let names = volume.into_iter().chain(labelled(resource, ItemKind::Reservation));
+    let stack = resource.is_reserved().then(|| Subject::Stack(resource.reservations.clone()));
+    names.map(Subject::Name).chain(stack).collect()
 }
 
 fn keys(agent: &Agent) -> Vec<Key> {
@@ -60,7 +73,7 @@ fn keys(agent: &Agent) -> Vec<Key> {
     keys.extend((agent.status != AgentStatus::Registered).then_some(Key::Unreconciled));
     for record in agent.pending.values() {
         if let Operation::Destroy { volumes } = &record.operation {
-            keys.extend(volumes.iter().flat_map(items_of).map(Key::Destroying));
+            keys.extend(volumes.iter().flat_map(subjects_of).map(Key::Destroying));
         }
     }
     let Room(free) = Room::unreserved(agent);
@@ -91,8 +104,8 @@ impl Catalog {
                     set(&mut self.agents, (key, Some(agent.id.clone())), is_present);
                 }
                 for resource in resources {
-                    for name in items_of(resource) {
-                        let entry = (name, Some((agent.id.clone(), resource.clone())));
+                    for subject in subjects_of(resource) {
+                        let entry = (subject, Some(agent.id.clone()), Some(resource.clone()));
                         set(&mut self.items, entry, is_present);
                     }
                 }
@@ -101,10 +114,43 @@ impl Catalog {
     }
 
     /// Returns all resources of an item, ordered by agent.
-    pub(super) fn parts(&self, name: &ItemName) -> Vec<(&Agent, &Resource)> {
-        let entries = self.items.range((name.clone(), None)..).take_while(|it| it.0 == *name);
-        let entries = entries.filter_map(|it| it.1.as_ref());
-        entries.filter_map(|(id, it)| Some((&**self.version.get(id)?, it))).collect()
+    pub(super) fn parts(&self, subject: &Subject) -> Vec<(&Agent, &Resource)> {
+        self.select(subject, None)
+    }
+
+    pub(super) fn parts_on(
+        &self,
+        subject: &Subject,
+        agent_id: &AgentId,
+    ) -> Vec<(&Agent, &Resource)> {
+        self.select(subject, Some(agent_id))
+    }
+
+    fn select(&self, subject: &Subject, only: Option<&AgentId>) -> Vec<(&Agent, &Resource)> {
+        let entries = self.items.range((subject.clone(), only.cloned(), None)..);
+        let own =
+            entries.take_while(|it| it.0 == *subject && (only.is_none() || it.1.as_ref() == only));
+        own.filter_map(|it| Some((&**self.version.get(it.1.as_ref()?)?, it.2.as_ref()?))).collect()
+    }
+
+    /// Returns the resources to which a stored placement applies.
+    pub(super) fn holders(&self, (stack, id): &PlacementKey) -> Vec<(&Agent, &Resource)> {
+        let Some((top, id)) = stack.last().zip(id.as_ref()) else {
+            let mut parts = self.parts(&Subject::Stack(stack.clone()));
+            // A named reservation still exists if all of it is refined.
+            if let [bottom] = &stack[..]
+                && let Some(name) = named(bottom, ItemKind::Reservation)
+            {
+                parts = self.parts(&Subject::Name(name));
+                parts.retain(|it| it.1.reservations.first() == Some(bottom));
+            }
+            return parts;
+        };
+        let name =
+            ItemName { kind: ItemKind::Volume, role: top.role.clone(), name: id.to_string() };
+        let mut parts = self.parts(&Subject::Name(name));
+        parts.retain(|it| it.1.is_persistent_volume() && it.1.reservations == *stack);
+        parts
     }
 
     /// Returns the agents that have a key from `first` to `last`.

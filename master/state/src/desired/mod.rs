@@ -8,54 +8,48 @@
 //! different leaders. Other commands outdate a plan only if they touch its resources.
 //!
 //! - `catalog.rs`: finds items and agents without a scan
-//! - `plan.rs`: locates or places each item
+//! - `item.rs`: one entry of a file
+//! - `plan.rs`: orders the items, and joins their plans into transactions
+//! - `batches.rs`: divides a plan among log entries, and rebuilds the result for a repeated key
+//! - `planner.rs`: plans one item on a copy of the state
+//! - `locate.rs`: finds the present resources of an item
+//! - `place.rs`: chooses agents, finds drift and records placements
 //! - `steps.rs`: the operations that change one item
 //! - `refusal.rs`: the reasons for which an item is refused
 
+mod batches;
 mod catalog;
+mod item;
+mod locate;
+mod place;
 mod plan;
+mod planner;
 mod refusal;
 mod steps;
 
-use std::collections::BTreeMap;
 use std::slice;
 
-use resources::resource::value::Value;
 use resources::types::id::Principal;
 
 pub use self::catalog::Catalog;
-pub use self::plan::{Context, Plan};
+pub use self::item::{Amounts, Item, Owner};
+pub use self::plan::{Context, FilePlan, ItemPlan, Plan, reversals};
 pub use self::refusal::{Obstacle, Refusal};
+pub use self::steps::{amount, sum};
 use super::command::{Effect, Rejection, Response};
 use super::frameworks::tasks::dedup_capacity_changes;
-pub use super::values::{Declaration, ItemChange, ItemKind, ItemName, ItemReport, Report};
+pub use super::values::{
+    Declaration, DeclaredPlacement, ItemChange, ItemKind, ItemName, ItemReport, PlacementKey,
+    Report,
+};
 use super::values::{Member, TransactionId};
 use super::{Moment, State};
-
-/// Amounts by resource name. A volume has only `disk`.
-pub type Amounts = BTreeMap<String, Value>;
-
-/// A volume or reservation as it should be.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Item {
-    /// Its identity. The name must be valid as a volume's id.
-    pub name: ItemName,
-    /// Empty if it must be absent.
-    pub amounts: Amounts,
-    /// An agent's id, id suffix or hostname.
-    pub agent: Option<String>,
-    /// The attributes that its agent must have.
-    pub attributes: BTreeMap<String, String>,
-    /// A volume's container path.
-    pub path: Option<String>,
-    /// Whether a volume is protected.
-    pub protected: Option<bool>,
-}
 
 impl ItemKind {
     /// Returns the key of the label that has an item's name. For a volume, it marks the disk that
     /// is reserved for that volume alone, and is released with it.
-    const fn label(self) -> &'static str {
+    #[must_use]
+    pub const fn label(self) -> &'static str {
         match self {
             Self::Volume => "holdfast.volume_id",
             Self::Reservation => "holdfast.name",
@@ -103,13 +97,23 @@ impl State {
         let (mut draft, mut effects) = (self.clone(), Vec::new());
         let mut report = Box::new(declaration.report.clone());
         if !members.is_empty() {
-            effects = draft.transact(now, principal, transaction_id, members).map_err(outdated)?.1;
+            let done =
+                draft.transact(now, principal, transaction_id, members, declaration.names_owners);
+            effects = done.map_err(outdated)?.1;
             report.transaction_id = Some(transaction_id.clone());
             report.awaited.extend(members.iter().map(|it| it.operation_id.clone()));
+        }
+        for (agent_id, name) in &declaration.imports {
+            if let Some((old, agent)) = self.agent(agent_id).zip(draft.agent_mut(agent_id)) {
+                agent.ownership.imports.insert_mut(name.clone(), old.next_seq);
+            }
         }
         for (agent_id, volume, action) in &declaration.safeguards {
             let done = draft.safeguard(now, principal, agent_id, slice::from_ref(volume), *action);
             effects.extend(done.map_err(outdated)?.1);
+        }
+        for (key, placement) in &declaration.placements {
+            draft.set_placement(key, placement);
         }
         draft.declarations += u64::from(declaration.has_changes());
         *self = draft;

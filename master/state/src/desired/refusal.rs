@@ -4,7 +4,7 @@ use resources::resource::Resource;
 use resources::types::id::AgentId;
 use thiserror::Error;
 
-use crate::command::Rejection;
+use crate::command::{Rejection, level};
 use crate::reservations::safeguards::volume_name;
 use crate::{Agent, AgentStatus};
 
@@ -19,8 +19,22 @@ pub enum Refusal {
     OfService(String),
     #[error("is on agent {0}, but the file has {1}")]
     Elsewhere(AgentId, String),
-    #[error("has the path '{0}', which cannot change")]
-    Path(String),
+    #[error("is on agent {0}, {1}")]
+    Drifted(AgentId, String),
+    #[error("cannot be placed on agent {0}, which {1}")]
+    Unmet(AgentId, String),
+    #[error("has {0}, which cannot change")]
+    Fixed(String),
+    #[error("exists in another reservation on agent {0}")]
+    OtherReservation(AgentId),
+    #[error("lists the volume '{0}', which exists in another reservation on agent {1}")]
+    TakesVolume(String, AgentId),
+    #[error("is listed twice for agent {0}")]
+    ListedTwice(AgentId),
+    #[error("differs in its placement from another item with the same principal and labels")]
+    SharedPlacement,
+    #[error("has the key `{0}`, which needs feature level {level}", level = level::PLACEMENTS)]
+    Level(&'static str),
     #[error("{0}; confirm with --allow-data-loss")]
     DataLoss(String),
     #[error("is on agent {0}, {1}")]
@@ -35,7 +49,7 @@ pub enum Refusal {
     UnknownAgent(String),
     #[error("has the agent '{0}', which matches both {1} and {2}")]
     AmbiguousAgent(String, AgentId, AgentId),
-    #[error("needs {0}, which no active agent{1} has unreserved and unused")]
+    #[error("needs {0}, which no active agent has available for it{1}")]
     NoAgent(String, String),
     #[error("needs {1} on agent {0}, which has {2} available for it")]
     NoRoom(AgentId, String, String),
@@ -59,9 +73,7 @@ pub enum Obstacle {
     Unreconciled,
     #[error("which is deactivated or draining")]
     Inactive,
-    #[error("which lacks one of its attributes")]
-    Attributes,
-    #[error("which still has an old copy of it")]
+    #[error("which has another or an old copy of it")]
     OldCopy,
     #[error("where its directory is unavailable")]
     Unavailable,
@@ -95,7 +107,7 @@ impl Obstacle {
         match self {
             Self::Unreachable => "Apply the file again when the agent is back",
             Self::Unreconciled => "Repair the agent with `holdfast agent reconcile`",
-            Self::Inactive | Self::Attributes | Self::OldCopy => "Name another agent, or none",
+            Self::Inactive | Self::OldCopy => "Name another agent, or none",
             Self::Unavailable => "Run `holdfast doctor`; the data may still exist",
             Self::Moving => "Wait for the move or cancel it; see `holdfast move list`",
             Self::Purged => "Wait for the purge or cancel it; see `holdfast purge list`",
@@ -112,15 +124,23 @@ impl Refusal {
         match self {
             Self::Hidden => "Ask a principal who may view all of its roles",
             Self::Duplicate(..) => {
-                "Leave it out of the file, and compare them in `holdfast volume list` and \
+                "List each with its `agent`; compare them in `holdfast volume list` and \
                  `holdfast reservation list`"
             }
             Self::OfService(_) => "Leave it out, and use `holdfast service` or `holdfast volume`",
-            Self::Elsewhere(..) => {
+            Self::Unmet(..) => "Name another agent, or none",
+            Self::OtherReservation(_) | Self::TakesVolume(..) => {
+                "A volume cannot change its reservation; `holdfast apply --export` shows its entry"
+            }
+            Self::SharedPlacement => "Give both the same `attributes`, `spread` and `disk`",
+            Self::Level(_) => "Run `holdfast upgrade finish` first",
+            Self::Elsewhere(..) | Self::Drifted(..) => {
                 "A file applies to the current copy alone, and never moves it; see \
                  `holdfast volume move` and `holdfast reservation move`"
             }
-            Self::Path(_) | Self::Rejected(..) => "Correct the file; nothing was changed",
+            Self::Fixed(_) | Self::ListedTwice(_) | Self::Rejected(..) => {
+                "Correct the file; nothing was changed"
+            }
             Self::DataLoss(_) => "Nothing was changed. In the API, add allow_data_loss=true",
             Self::Blocked(_, obstacle) | Self::Unfit(_, obstacle) => obstacle.hint(),
             Self::Unreconciled(_) => Obstacle::Unreconciled.hint(),
@@ -128,11 +148,12 @@ impl Refusal {
             Self::UnknownAgent(_) | Self::AmbiguousAgent(..) => {
                 "Use an id from `holdfast agent list`"
             }
-            Self::NoAgent(..) | Self::NoRoom(..) => "Ask for less, or release other resources",
+            Self::NoAgent(..) => "Ask for less, relax the placement, or release other resources",
+            Self::NoRoom(..) => "Ask for less, or release other resources",
             Self::Outgrows(_) => "Raise the `disk` of that reservation in the same file",
             Self::HoldsVolume(_) => "Keep that disk, or list the volume as smaller or absent too",
             Self::OtherPrincipal => {
-                "Apply the file as the principal in `holdfast reservation list`, or use a new name"
+                "Add its `principal` from `holdfast reservation list`, or use a new name"
             }
         }
     }

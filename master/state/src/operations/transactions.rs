@@ -95,11 +95,19 @@ pub(crate) struct Draft<'a> {
     agents: BTreeMap<AgentId, Arc<Agent>>,
     records: Vec<Arc<OperationRecord>>,
     operation_ids: BTreeSet<OperationId>,
+    /// Whether reservations and volumes may record a principal other than the caller.
+    names_owners: bool,
 }
 
 impl<'a> Draft<'a> {
     pub(crate) const fn new(state: &'a State) -> Self {
-        Self { state, agents: BTreeMap::new(), records: Vec::new(), operation_ids: BTreeSet::new() }
+        Self {
+            state,
+            agents: BTreeMap::new(),
+            records: Vec::new(),
+            operation_ids: BTreeSet::new(),
+            names_owners: false,
+        }
     }
 
     /// Runs one operation on the draft. A rejected one has no effect. `extended` is the result of
@@ -123,7 +131,7 @@ impl<'a> Draft<'a> {
         let agent = self.agents.get_mut(agent_id).expect("inserted above");
         let extended = extended.filter(|_| context.level >= level::WHOLE_RESERVATIONS);
         let reserver = extended.and_then(|it| Some((it.clone(), agent.reserver(it)?.clone())));
-        let named = context.principal.filter(|_| extended.is_none());
+        let named = context.principal.filter(|_| extended.is_none() && !self.names_owners);
         let record = Agent::accept(agent, context, named, operation_id, operation)?;
         // The reservation stays its framework's, so that a purge of the framework finds it.
         if let Some((stack, framework_id)) = reserver {
@@ -181,6 +189,7 @@ impl State {
         principal: Option<&Principal>,
         transaction_id: &TransactionId,
         members: &[Member],
+        names_owners: bool,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         check_size(members.len())?;
         if self.operations.transactions.contains_key(transaction_id) {
@@ -196,7 +205,7 @@ impl State {
             transaction_id: transaction,
             framework: None,
         };
-        let mut draft = Draft::new(self);
+        let mut draft = Draft { names_owners, ..Draft::new(self) };
         for (position, Member { agent_id, operation_id, operation }) in members.iter().enumerate() {
             let rest = members[position..].iter().map(|it| (&it.agent_id, &it.operation));
             draft

@@ -5,11 +5,13 @@
 //! - `copies.rs`: the state of a volume's copy
 //! - `safeguards.rs`: volume protection and the trash
 //! - `owner_guard.rs`: restricts a role's resources to the principal that made them
+//! - `placements.rs`: the placements that files have declared
 //! - `ownership/`: owning frameworks, leases and purges
 
 pub mod copies;
 pub mod owner_guard;
 pub mod ownership;
+mod placements;
 pub mod safeguards;
 
 use resources::containers::persistent::PersistentMap;
@@ -20,12 +22,14 @@ use resources::set::Resources;
 use self::owner_guard::GuardedRoles;
 use self::ownership::purges::{Purge, PurgeId};
 use super::agents::Agent;
+use super::values::{DeclaredPlacement, PlacementKey};
 
 /// The fields of the state that this folder owns.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Reservations {
     pub(crate) guarded_roles: GuardedRoles,
     pub(crate) purges: PersistentMap<PurgeId, Purge>,
+    pub(crate) placements: PersistentMap<PlacementKey, DeclaredPlacement>,
 }
 
 impl Agent {

@@ -1,5 +1,6 @@
 //! The part of a planned desired state that enters the log.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use resources::resource::Resource;
@@ -7,7 +8,7 @@ use resources::types::id::{AgentId, OperationId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
-use super::{SafeguardAction, TransactionId};
+use super::{DeclaredPlacement, PlacementKey, SafeguardAction, TransactionId, VolumeName};
 
 /// Everything of a plan but its operations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +23,15 @@ pub struct Declaration {
     pub safeguards: Vec<(AgentId, Resource, SafeguardAction)>,
     /// The response, without the ids of the transaction.
     pub report: Report,
+    /// The placements that change. An empty one is removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placements: Vec<(PlacementKey, DeclaredPlacement)>,
+    /// Whether its reservations and volumes may record a principal other than the caller.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub names_owners: bool,
+    /// The new volumes that wait for an import.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub imports: BTreeSet<(AgentId, VolumeName)>,
 }
 
 /// The result of a declaration. The leader has worded it, and `apply` only copies those texts.
@@ -88,7 +98,7 @@ pub struct ItemReport {
 pub enum ItemChange {
     /// It is new.
     Created,
-    /// Its amounts or protection changed.
+    /// Its amounts, placement or protection changed.
     Changed,
     /// It was destroyed or released.
     Removed,

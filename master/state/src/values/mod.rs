@@ -6,6 +6,7 @@
 //! - `desired.rs`: planned changes to a desired state
 //! - `drills.rs`: the steps and results of live drills, and the causes of elections
 //! - `keys.rs`: idempotency keys
+//! - `placement.rs`: constraints on agents and disks
 //! - `principals.rs`: changes to principals
 //! - `reservations.rs`: safeguards, leases and purges
 //! - `rules.rs`: cluster-wide settings
@@ -17,6 +18,7 @@ mod desired;
 mod drills;
 mod keys;
 mod operations;
+mod placement;
 mod principals;
 mod reservations;
 mod rules;
@@ -28,6 +30,7 @@ pub use self::desired::*;
 pub use self::drills::*;
 pub use self::keys::*;
 pub use self::operations::*;
+pub use self::placement::*;
 pub use self::principals::*;
 pub use self::reservations::*;
 pub use self::rules::*;

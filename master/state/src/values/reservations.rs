@@ -27,6 +27,8 @@ pub enum SafeguardKind {
     Moving,
     /// A move left the volume in the trash, and its current copy is on another agent.
     Moved,
+    /// The volume is empty until an import has filled it.
+    AwaitingImport,
 }
 
 impl fmt::Display for SafeguardKind {
@@ -36,6 +38,7 @@ impl fmt::Display for SafeguardKind {
             Self::Trashed => "in the trash",
             Self::Moving => "locked by a move",
             Self::Moved => "left behind by a move",
+            Self::AwaitingImport => "waiting for an import",
         })
     }
 }

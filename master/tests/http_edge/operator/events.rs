@@ -78,11 +78,24 @@ async fn subscriber_receives_the_state_and_its_changes() {
     assert_eq!(added["framework_info"]["id"]["value"], id.as_str());
     assert_eq!((&added["connected"], &added["active"]), (&json!(true), &json!(true)));
 
+    let short = first.id.as_str().rsplit('-').next().unwrap();
+    let path = format!("/api/v1/reservations?agent_id={short}");
+    let reservations = crate::support::json(&leader, &path).await.unwrap();
+    assert_eq!(reservations[0]["agent_id"], first.id.as_str());
+    let agents = crate::support::json(&leader, "/api/v1/agents").await.unwrap();
+    assert_eq!(agents[0]["attributes"], json!({"rack": "r1", "level": "3"}));
+
+    let mut lines = watch(&leader, "after=now").await;
     let id = json!({"value": second.id.as_str()});
     let gone = json!({"type": "MARK_AGENT_GONE", "mark_agent_gone": {"agent_id": id}});
     assert_eq!(call(&leader, "", &gone).await.status, 200);
     let removed = next(&mut stream, &["AGENT_REMOVED"]).await;
     assert_eq!(removed["agent_removed"]["agent_id"], id);
+    let mut text = String::new();
+    while !(text.contains("AGENT_REMOVED") && text.ends_with('\n')) {
+        text.push_str(&String::from_utf8_lossy(&lines.chunk().await.unwrap().unwrap()));
+    }
+    assert!(text.contains(r#""state":"GONE""#), "{text}");
     let teardown =
         json!({"type": "TEARDOWN", "teardown": {"framework_id": added["framework_info"]["id"]}});
     assert_eq!(call(&leader, "", &teardown).await.status, 200);

@@ -7,7 +7,9 @@ use clap::{ArgGroup, Args};
 use proto::mesos::v1::master::call::drain_agent;
 use schema::{AgentActivation, DrainState, MoveState, StartDrain, build, routes};
 
-use super::lifecycle::{Change, Fate, describe_loss, show, warn_of_reservations};
+use super::lifecycle::{
+    Change, Fate, describe_loss, show, warn_of_reservations, warn_of_unavailable,
+};
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::commands::volume::moves::{CopyFlags, route};
@@ -44,6 +46,9 @@ pub(crate) struct Drain {
     /// Like --move-volumes, and also move the labelled reservations of other frameworks, each whole
     #[arg(long, group = "moves")]
     move_reservations: bool,
+    /// Move everything to this agent [default: chosen for each move]
+    #[arg(long, value_name = "AGENT", requires = "moves", conflicts_with = "cancel")]
+    to: Option<String>,
     #[command(flatten)]
     copy: CopyFlags,
     /// Return without waiting for the moves
@@ -77,6 +82,9 @@ impl Drain {
         let (id, is_dry_run) = (agent.id.as_str(), mutation.is_dry_run());
         if self.cancel {
             return self.cancel(client, output, id).await;
+        }
+        if let Some(name) = &mut self.to {
+            *name = agent::resolve(client, name).await?;
         }
         if self.mark_gone || self.move_volumes {
             let fate = if self.mark_gone { Fate::Lost } else { Fate::Stays };
@@ -119,6 +127,9 @@ impl Drain {
         if self.move_volumes && !self.detach {
             follow_moves(client, output, id, deadline).await?;
         }
+        if self.move_volumes {
+            warn_of_unavailable(client, id).await;
+        }
         match mutation.wait_timeout() {
             Some(_) => show(output, id, wait_until_drained(client, id, deadline).await?),
             None => show(output, id, "draining"),
@@ -140,6 +151,7 @@ impl Drain {
             mark_gone: self.mark_gone,
             force: self.force,
             move_reservations: self.move_reservations,
+            to: self.to.clone(),
         });
         let start = routes::start_drain(&body);
         if !self.change.mutation.is_dry_run() {

@@ -169,6 +169,23 @@ fn service(volume: &Volume) -> Option<&str> {
     volume.labels.iter().find(|label| label.key == "holdfast.service")?.value.as_deref()
 }
 
+/// Lists the volumes that a drain cannot copy.
+pub(super) async fn warn_of_unavailable(client: &mut Client, id: &str) {
+    let Ok(volumes) = client.list(routes::list_volumes().query([("agent_id", id)])).await else {
+        return;
+    };
+    let left = volumes.iter().filter(|it| it.unavailable && is_current(it));
+    print_warnings(&Vec::from_iter(left.map(|it| {
+        format!(
+            "volume {}/{} is unavailable, and stays on agent {} with its {}; see: holdfast doctor",
+            it.role,
+            it.id,
+            shorten(id),
+            if service(it).is_some() { "instance" } else { "reservation" }
+        )
+    })));
+}
+
 /// The effect of a command on the reservations that it does not move.
 #[derive(Clone, Copy)]
 pub(super) enum Fate {

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use client::{Error, Feed, Record, Request, Watch};
+use client::{Error, Feed, JsonLines, Record, Request, Watch};
 use proto::recordio::Decoder;
 use schema::mesos::Raw;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::client::Client;
 use crate::cli::output::{Output, Pipe, escape, print_checked};
@@ -31,6 +31,9 @@ pub(crate) struct Events {
     /// Start after this event cursor (57-3) or log index (57) [default: now]
     #[arg(long, value_name = "INDEX", default_value = NOW, hide_default_value = true)]
     after: String,
+    /// Print the flat JSON lines of GET /api/v1/events
+    #[arg(long)]
+    flat: bool,
 }
 
 /// Prints events until standard output closes.
@@ -43,6 +46,19 @@ pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Resu
     }
     let api = client.api().clone().with_deadline(LEADER_TIMEOUT).with_retry_delay(RETRY_DELAY);
     let failure = |error: Error| client.stream_failure(error);
+    if events.flat {
+        let mut watch = Watch::<Flat>::open(api, Some(&events.after)).await.map_err(failure)?;
+        loop {
+            let event = watch.next().await.map_err(failure)?;
+            let text = match output {
+                Output::Yaml => output.data(&event)?,
+                Output::Json | Output::Table | Output::Wide => format!("{event}\n"),
+            };
+            if print_checked(&text)? == Pipe::Closed {
+                return Ok(());
+            }
+        }
+    }
     let mut watch = Watch::<Subscribe>::open(api, Some(&events.after)).await.map_err(failure)?;
     loop {
         let (event, record) = watch.next().await.map_err(failure)?;
@@ -54,6 +70,35 @@ pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Resu
         if print_checked(&text)? == Pipe::Closed {
             return Ok(());
         }
+    }
+}
+
+/// The JSON lines as they were sent, since a typed event loses the name of a newer type.
+#[derive(Default)]
+struct Flat {
+    typed: JsonLines,
+    /// The unfinished line, which `typed` limits.
+    line: Vec<u8>,
+}
+
+impl Feed for Flat {
+    type Event = Value;
+    const IDLE_TIMEOUT: Duration = JsonLines::IDLE_TIMEOUT;
+
+    fn request(after: &str) -> Request {
+        JsonLines::request(after)
+    }
+
+    fn decode(&mut self, bytes: &[u8]) -> Result<Vec<Record<Value>>, Error> {
+        let mut records = Vec::new();
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.line.extend_from_slice(part);
+            if let Some((cursor, event)) = self.typed.decode(part)?.pop() {
+                let sent: Value = serde_json::from_slice(&std::mem::take(&mut self.line))?;
+                records.push((cursor, event.is_some().then_some(sent)));
+            }
+        }
+        Ok(records)
     }
 }
 
@@ -88,5 +133,20 @@ impl Feed for Subscribe {
             records.push((cursor, is_change.then_some((event, record))));
         }
         Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flat_lines_keep_a_newer_type() {
+        let event = json!({"type": "NEW", "cursor": "2-1"});
+        let text = format!("{}\n{event}\n", json!({"type": "HEARTBEAT", "cursor": "1"}));
+        let mut feed = Flat::default();
+        let records: Vec<_> =
+            text.as_bytes().chunks(7).flat_map(|it| feed.decode(it).unwrap()).collect();
+        assert_eq!(records, [("1".to_owned(), None), ("2-1".to_owned(), Some(event))]);
     }
 }

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use super::compression::Filter;
 use crate::cli::client::Client;
 use crate::cli::client::agent::{AgentClient, streamed_body};
-use crate::cli::output::{Output, human, print_data, print_line, print_result};
+use crate::cli::output::{Output, human, print_data, print_line, print_result, print_warnings};
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
 use crate::progress::Progress;
@@ -42,7 +42,7 @@ pub(crate) struct Export {
     /// Tar file to write, compressed if named like .tar.gz or .tar.zst, or - for standard output
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
-    /// Pause the tasks that use the volume while it is read, for a crash-consistent copy
+    /// Pause the tasks that use the volume while it is captured, for a crash-consistent copy
     #[arg(long)]
     freeze: bool,
     /// Freeze an instance although its service's disruption budget is used up
@@ -74,8 +74,8 @@ impl Export {
             Some(filter) => filter,
             None => &mut destination.file,
         };
-        let mut bytes = tokio::select! {
-            bytes = self.download(client, &volume, out) => bytes?,
+        let (mut bytes, pause_ms) = tokio::select! {
+            done = self.download(client, &volume, out) => done?,
             Ok(()) = interrupted(), if has_temporary_file => {
                 return Err(Failure::Refused("interrupted; the export is incomplete".to_owned()));
             }
@@ -89,16 +89,23 @@ impl Export {
             return Ok(());
         }
         let (size, file) = (human::size(bytes), self.file.to_string_lossy());
-        let line = format!("exported volume {} to {file} ({size})", volume.id);
-        print_result(output, &json!({"id": volume.id, "file": file, "bytes": bytes}), &line)
+        let pause =
+            pause_ms.map(|it| format!("; its tasks paused for {it} ms")).unwrap_or_default();
+        let line = format!("exported volume {} to {file} ({size}){pause}", volume.id);
+        let mut result = json!({"id": volume.id, "file": file, "bytes": bytes});
+        if let Some(pause_ms) = pause_ms {
+            result["pause_ms"] = json!(pause_ms);
+        }
+        print_result(output, &result, &line)
     }
 
+    /// Returns the size of the archive, and the pause in milliseconds if there was a capture.
     async fn download(
         &self,
         client: &mut Client,
         volume: &Volume,
         file: &mut (dyn Write + Send),
-    ) -> Result<u64, Failure> {
+    ) -> Result<(u64, Option<u64>), Failure> {
         let (agent, request) = begin(
             client,
             &name_of(volume),
@@ -110,8 +117,16 @@ impl Export {
         let mut meter = Meter::start(format!("exporting {}", volume.id), None);
         let response = request.send().await.map_err(|error| agent.failure(&error))?;
         let mut response = check(&agent, response).await?;
-        let estimate = response.headers().get("holdfast-estimated-bytes");
-        meter.total = estimate.and_then(|value| value.to_str().ok()?.parse().ok());
+        let number = |name: &str| response.headers().get(name)?.to_str().ok()?.parse::<u64>().ok();
+        let pause_ms = number("holdfast-pause-ms");
+        meter.total = number("holdfast-estimated-bytes");
+        if response.headers().contains_key("holdfast-frozen") {
+            print_warnings(&[format!(
+                "the tasks of volume {} pause for the whole export, because agent {} could not \
+                 capture it; check its free space and its log",
+                volume.id, volume.agent_id
+            )]);
+        }
         let broken_off = |_| {
             let agent_id = &volume.agent_id;
             Failure::Refused(format!("the export broke off; see the log of agent {agent_id}"))
@@ -122,7 +137,7 @@ impl Export {
             bytes += chunk.len() as u64;
             meter.show(bytes);
         }
-        Ok(bytes)
+        Ok((bytes, pause_ms))
     }
 
     fn write_failure(&self, error: &io::Error) -> Failure {

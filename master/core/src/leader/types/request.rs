@@ -104,7 +104,9 @@ impl Request {
             Mutation::Operate(..) | Mutation::Transact(_) => state.check(&self.operations()),
             Mutation::Declare(operations, declaration) => {
                 state.check_declaration(declaration)?;
-                let applies = operations.is_empty() || state.check(&self.operations()).is_ok();
+                let mut request = self.operations();
+                request.principal = request.principal.filter(|_| !declaration.names_owners);
+                let applies = operations.is_empty() || state.check(&request).is_ok();
                 if applies { Ok(()) } else { Err(Rejection::PlanOutdated) }
             }
             Mutation::SetRule(rule) => state.check_rule(rule),

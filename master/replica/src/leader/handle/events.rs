@@ -94,7 +94,7 @@ fn operation(state: &State, event: &Event) -> Option<Arc<OperationRecord>> {
         | Event::TaskUpdated(..)
         | Event::AgentAdded(_)
         | Event::AgentUpdated(_)
-        | Event::AgentRemoved(_)
+        | Event::AgentRemoved(..)
         | Event::FrameworkAdded(_)
         | Event::FrameworkUpdated(_)
         | Event::FrameworkRemoved(_)

@@ -168,6 +168,7 @@ fn withheld(agent: &Agent) -> Vec<(String, Resources)> {
         ("the trash".to_owned(), agent.trashed().collect()),
         ("moves".to_owned(), agent.withheld_by_moves()),
         ("unavailable volumes".to_owned(), agent.unavailable.iter().collect()),
+        ("volumes that await an import".to_owned(), agent.awaiting_import().collect()),
         ("missing hardware".to_owned(), agent.lacking()),
         ("failed disks".to_owned(), agent.on_failed_disks().filter(|it| it.volume_id().is_none())),
     ];

@@ -100,7 +100,7 @@ fn mesos_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
             let agent = agents::from_state(agent, viewer).message();
             Message { agent_added: Some(AgentAdded { agent }), ..event_of(Type::AgentAdded) }
         }
-        Event::AgentRemoved(id) => {
+        Event::AgentRemoved(id, _) => {
             let agent_removed = Some(AgentRemoved { agent_id: v1_messages::agent_id(id) });
             Message { agent_removed, ..event_of(Type::AgentRemoved) }
         }
@@ -189,7 +189,7 @@ fn extension_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
         Event::TaskAdded(..)
         | Event::TaskUpdated(..)
         | Event::AgentAdded(_)
-        | Event::AgentRemoved(_)
+        | Event::AgentRemoved(..)
         | Event::FrameworkAdded(_)
         | Event::FrameworkUpdated(_)
         | Event::FrameworkRemoved(_) => None,

@@ -11,18 +11,30 @@ use schema::Event as Line;
 
 use super::cache::FeedEvent;
 use crate::api::render::{respond, typed};
-use crate::history::{Event, Outcome};
+use crate::history::{Event, Outcome, Removal};
 
 pub(super) fn encode(message: Message, entry: Option<&FeedEvent>) -> Bytes {
     let mut line = Line::default();
     describe(&mut line, message);
     if let Some(entry) = entry {
         add_resources(&mut line, entry);
+        if let Event::AgentRemoved(_, removal) = &entry.record.event {
+            line.state = Some(removal_state(*removal).to_owned());
+        }
     }
     let mut text = Vec::new();
     respond::write_json(&line, &mut text);
     text.push(b'\n');
     text.into()
+}
+
+const fn removal_state(removal: Removal) -> &'static str {
+    match removal {
+        Removal::Unreachable => "UNREACHABLE",
+        Removal::Unregistered => "UNREGISTERED",
+        Removal::Gone => "GONE",
+        Removal::Superseded => "SUPERSEDED",
+    }
 }
 
 fn describe(line: &mut Line, message: Message) {

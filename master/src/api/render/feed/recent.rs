@@ -38,7 +38,7 @@ fn summarize(entry: &FeedEvent) -> Option<EventSummary> {
         Event::AgentUpdated(agent) => {
             ("AGENT_UPDATED", agent.id.to_string(), agent.info.hostname.to_string())
         }
-        Event::AgentRemoved(id) => ("AGENT_REMOVED", id.to_string(), String::new()),
+        Event::AgentRemoved(id, _) => ("AGENT_REMOVED", id.to_string(), String::new()),
         Event::FrameworkAdded(framework) => {
             ("FRAMEWORK_ADDED", framework.id.to_string(), framework.info.name.to_string())
         }

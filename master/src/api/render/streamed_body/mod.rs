@@ -199,7 +199,7 @@ impl StreamedBody {
 }
 
 /// Starts a job on a blocking thread.
-fn run_blocking<T: Send + 'static>(
+pub(crate) fn run_blocking<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {
     let task = tokio::task::spawn_blocking(job);

@@ -30,7 +30,7 @@ fn due_steps(view: &View) -> Vec<CommandKind> {
             DrainStep::AwaitMove(_) | DrainStep::AwaitHealth(_) => return None,
             DrainStep::Enter(_) => DrainAction::Advance,
             DrainStep::Move(subjects) => {
-                let planned = planner.next_move(&agent.id, job, subjects).ok()?;
+                let planned = planner.next_move(agent, job, subjects).ok()?;
                 DrainAction::Move(Box::new(MoveRequest { secret: fresh_secret(), ..planned }))
             }
         };

@@ -145,7 +145,7 @@ impl State {
     #[must_use]
     pub fn subjects_on(&self, agent: &Agent) -> Vec<MoveSubject> {
         let names: BTreeSet<&str> =
-            agent.total.iter().filter_map(owner).map(|it| it.service).collect();
+            agent.total.iter().filter_map(|it| self.user_of(it)).map(|it| it.service).collect();
         let mut subjects = Vec::new();
         for service in names.into_iter().filter_map(|name| self.service(name)) {
             let holdings = Holdings::of(self, service.name());
@@ -163,7 +163,11 @@ impl State {
             }
         }
         if self.moves_reservations_off(agent) {
-            let stacks = agent.movable_reservations().into_iter();
+            // The reservation of a borrowed volume moves with its instance.
+            let borrowed = agent.total.volumes().filter(|it| self.borrower_on(agent, it).is_some());
+            let carried: BTreeSet<_> = borrowed.map(|it| &it.reservations).collect();
+            let stacks =
+                agent.movable_reservations().into_iter().filter(|it| !carried.contains(it));
             subjects.extend(stacks.map(|stack| MoveSubject::reservation(&agent.id, stack)));
         }
         subjects
@@ -204,8 +208,12 @@ impl State {
                 return DrainStep::AwaitHealth(last);
             }
         }
+        // An unavailable volume cannot be copied. Its disk may yet be repaired, so a drain that
+        // would remove the agent waits for the operator.
+        let may_leave = self.level >= level::AGENT_CHOICE && !job.request.mark_gone;
+        let stays = |it: &MoveSubject| may_leave && agent.unavailable_volume_of(it).is_some();
         match self.subjects_on(agent) {
-            subjects if subjects.is_empty() => DrainStep::Enter(DrainPhase::Stopping),
+            subjects if subjects.iter().all(stays) => DrainStep::Enter(DrainPhase::Stopping),
             subjects => DrainStep::Move(subjects),
         }
     }
@@ -228,9 +236,7 @@ impl State {
         let agent = Arc::clone(self.known_agent(agent_id)?);
         let job = self.drain_of(&agent).filter(|job| job.phase == DrainPhase::Moving).cloned();
         match (action, job) {
-            (DrainAction::Start(request), _) => {
-                self.start_drain(now, principal, agent_id, *request)
-            }
+            (DrainAction::Start(request), _) => self.start_drain(now, principal, agent_id, request),
             (DrainAction::Cancel, _) => {
                 self.dismiss_drain(&agent);
                 Ok(self.abandon_drain(now, &agent, DrainPhase::Cancelled))
@@ -261,7 +267,7 @@ impl State {
         now: Moment,
         principal: Option<&Principal>,
         agent_id: &AgentId,
-        request: DrainRequest,
+        request: &DrainRequest,
     ) -> Result<Vec<Effect>, Rejection> {
         let agent = Arc::clone(self.known_agent(agent_id)?);
         self.check_drainable(&agent)?;
@@ -273,7 +279,7 @@ impl State {
         }
         let mut job = self.running_drain(&agent).cloned().unwrap_or_else(|| DrainJob {
             checkpoint_id: agent.checkpoint_id.clone(),
-            request,
+            request: request.clone(),
             principal: None,
             phase: DrainPhase::Moving,
             before: agent.activation,
@@ -282,7 +288,7 @@ impl State {
             spared: BTreeSet::new(),
             started_at: now.wall,
         });
-        (job.request, job.principal) = (request, principal.cloned());
+        (job.request, job.principal) = (request.clone(), principal.cloned());
         let mut effects = Vec::new();
         if request.overrides_budget {
             let moves = self.running_moves().filter(|it| it.source == agent.checkpoint_id);
@@ -341,6 +347,10 @@ impl State {
         if !matches!(step, DrainStep::Move(due) if due.contains(&request.subject)) {
             return Ok(Vec::new());
         }
+        // Two drains may have chosen the same failure domain from one view of the state.
+        if self.level >= level::AGENT_CHOICE && self.check_declared_placement(request).is_err() {
+            return Ok(Vec::new());
+        }
         // After a failed move, the instance may be down only because that move stopped it.
         let is_retry = self.failed_moves(&job).any(|it| it.request.subject == request.subject);
         job.expects_health = is_retry && job.expects_health || self.is_available(&request.subject);
@@ -356,8 +366,8 @@ impl State {
     fn advance_drain(&mut self, now: Moment, agent: &Agent, job: &DrainJob) -> Vec<Effect> {
         let DrainStep::Enter(mut phase) = self.drain_step(agent, job) else { return Vec::new() };
         if phase == DrainPhase::Stopping {
-            let request = DrainRequest { copy: None, ..job.request };
-            match self.start_drain(now, job.principal.as_ref(), &agent.id, request) {
+            let request = DrainRequest { copy: None, target: None, ..job.request };
+            match self.start_drain(now, job.principal.as_ref(), &agent.id, &request) {
                 Ok(effects) => return effects,
                 Err(it) => phase = DrainPhase::Failed(Code::Rejected(Box::new(it)).into()),
             }
@@ -448,11 +458,16 @@ impl State {
 
 fn instance_subject(service: &Service, index: u32) -> MoveSubject {
     let name = service.definition.instance_name(index);
-    MoveSubject::Instance { name, labels: instance_labels(service.name(), index) }
+    MoveSubject::Instance {
+        name,
+        labels: instance_labels(service.name(), index),
+        borrowed: service.borrowed_by(index),
+    }
 }
 
 /// Returns whether a desired instance has more than its volumes on an agent.
 fn is_placed_on(agent: &Agent, service: &Service, index: u32) -> bool {
     let held = agent.resources_to_move(&instance_subject(service, index));
-    index < service.desired() && held.iter().any(|it| !it.is_persistent_volume())
+    index < service.desired()
+        && held.iter().any(|it| !it.is_persistent_volume() && owner(it).is_some())
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 
-use super::holdings::owner;
 use super::{FRAMEWORK_PREFIX, InstanceId, Scope};
 use crate::reservations::ownership::Ownership;
 use crate::{Agent, State};
@@ -30,11 +29,12 @@ impl Changes {
         for (service, index) in state.instances_on(id) {
             self.add(&service, Scope::from_iter([index]));
         }
-        self.add_owners(agent.used.iter());
+        // The index lacks borrowed volumes.
+        self.add_users(state, agent.used.iter().chain(agent.total.volumes()));
     }
 
-    fn add_owners<'a>(&mut self, resources: impl Iterator<Item = &'a Resource>) {
-        for it in resources.filter_map(owner) {
+    fn add_users<'a>(&mut self, state: &State, resources: impl Iterator<Item = &'a Resource>) {
+        for it in resources.filter_map(|it| state.user_of(it)) {
             self.add(it.service, Scope::from_iter([it.index]));
         }
     }
@@ -93,6 +93,7 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
         claims,
         locks,
         holds,
+        imports,
         safeguards,
         reports,
         reservers: _,
@@ -105,7 +106,7 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
         != (&new.checkpoint_id, &new.info, &new.status, &new.presence)
         || (activation, unavailable, failed_disks)
             != (&new.activation, &new.unavailable, &new.failed_disks)
-        || (stopping, reports) != (&new.stopping, &now.reports)
+        || (stopping, reports, imports) != (&new.stopping, &now.reports, &now.imports)
         || (adopted, boot_counter) != (&new.adopted, &new.boot_counter)
         || (claims, locks, holds, safeguards)
             != (&now.claims, &now.locks, &now.holds, &now.safeguards)
@@ -148,7 +149,7 @@ impl State {
                 (Some(old), Some(new)) if !concerns_all(old, new) => {
                     let resources =
                         [new.total.changes_since(&old.total), new.used.changes_since(&old.used)];
-                    changes.add_owners(resources.into_iter().flatten().flatten());
+                    changes.add_users(self, resources.into_iter().flatten().flatten());
                 }
                 (old, new) => {
                     let Some(Agent { id, .. }) = new.or(old) else { continue };

@@ -8,6 +8,7 @@ use resources::task::sidecars::SidecarFault;
 use resources::types::id::{FrameworkId, Principal};
 use resources::types::raw_message::RawMessage;
 
+use super::borrowed::is_borrowed;
 use super::cycle::Cycle;
 use super::definition::{DEFAULT_USER, DEFINITION_BYTES_MAX, Definition, INSTANCES_MAX, PEERS_MAX};
 use super::holdings::{Holdings, Site};
@@ -161,6 +162,7 @@ impl State {
             last_primary: None,
             replaced: Vec::new(),
             never_ready: BTreeSet::new(),
+            borrowed: BTreeMap::new(),
         };
         // Volumes on gone agents belong to an earlier service of this name.
         let holdings = Holdings::of(self, &definition.name);
@@ -255,7 +257,8 @@ impl State {
         }
         let sites = sites.iter().filter(|site| site.role == new.role);
         for (name, volume) in sites.flat_map(|site| service.volumes(self, site)) {
-            let grows = new.volume(name).is_some_and(|it| it.size > volume.value.quantity());
+            let grows = !is_borrowed(volume)
+                && new.volume(name).is_some_and(|it| it.size > volume.value.quantity());
             let reserver = volume.reservations.last().and_then(|top| top.principal.as_ref());
             if let Some(id) = volume.volume_id().filter(|_| grows && reserver != Some(principal)) {
                 let (volume_id, principal) = (id.clone(), principal.clone());
@@ -271,7 +274,7 @@ impl State {
         let mut definition = Definition::clone(&service.definition);
         for volume in definition.volumes.iter_mut().filter(|_| self.has_budget()) {
             let existing = sites.iter().flat_map(|site| service.volumes(self, site));
-            let existing = existing.filter(|(name, _)| *name == volume.name);
+            let existing = existing.filter(|(name, it)| *name == volume.name && !is_borrowed(it));
             let largest = existing.map(|(_, it)| it.value.quantity()).max();
             volume.size = volume.size.min(largest.unwrap_or_default());
         }

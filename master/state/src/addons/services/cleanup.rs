@@ -10,6 +10,7 @@ use std::time::Duration;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 
+use super::borrowed::{Loan, is_borrowed};
 use super::holdings::{Holdings, Site};
 use super::record::{Abandoned, Discarded, Lifecycle, Service};
 use crate::command::{Code, Effect, level};
@@ -29,7 +30,7 @@ struct Cleanup {
 }
 
 impl Service {
-    /// Marks the selected volumes of these sites for the trash.
+    /// Marks the selected volumes of these sites for the trash, apart from borrowed ones.
     pub(super) fn discard(
         &mut self,
         state: &State,
@@ -37,7 +38,8 @@ impl Service {
         is_lost: impl Fn(&str) -> bool,
     ) {
         for site in sites.iter().filter(|site| state.agent(&site.agent_id).is_some()) {
-            let volumes = site.volumes(state).filter(|(name, _)| is_lost(name));
+            let volumes =
+                site.volumes(state).filter(|(name, it)| is_lost(name) && !is_borrowed(it));
             self.discarded.extend(volumes.filter_map(|(_, volume)| Discarded::of(site, volume)));
         }
     }
@@ -115,8 +117,10 @@ impl State {
             && !sites.iter().any(|site| service.delays_deletion(self, site))
         {
             next.lifecycle = Lifecycle::Deleted;
+            next.borrowed.retain(|_, loan| *loan == Loan::Ended);
         }
-        let has_sites = sites.iter().any(|site| self.agent(&site.agent_id).is_some());
+        let mut own = sites.iter().filter(|site| site.parts.iter().any(|it| !is_borrowed(&it.1)));
+        let has_sites = own.any(|site| self.agent(&site.agent_id).is_some());
         let record = Some(next).filter(|it| has_sites || it.lifecycle != Lifecycle::Deleted);
         Cleanup { trash, record }
     }

@@ -345,7 +345,7 @@ impl State {
     }
 
     fn instances_with_data(&self, service: &Service) -> BTreeSet<u32> {
-        let holdings = Holdings::of(self, service.name());
+        let holdings = Holdings::of_record(self, service);
         let sites = service.all_sites(&holdings).into_iter();
         let kept = sites.filter(|it| {
             service.abandonment(it).is_none() && !service.volumes(self, it).is_empty()

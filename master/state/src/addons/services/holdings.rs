@@ -2,7 +2,8 @@
 //! instance is, so none can disagree with the agents' resources.
 //!
 //! Every reservation of an instance has the labels `holdfast.service` and `holdfast.instance`. Each
-//! port and each volume has a reservation of its own, with its name in a third label.
+//! port and each volume has a reservation of its own, with its name in a third label. Only the
+//! volumes in `borrowed.rs` have none.
 
 use resources::containers::persistent::PersistentMap;
 use resources::resource::{Label, Reservation, ReservationKind, Resource};

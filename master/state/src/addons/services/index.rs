@@ -235,6 +235,19 @@ impl Holdings {
     /// Looks up the sites of one service. Scans the cluster only while it has no service at all.
     #[must_use]
     pub fn of(state: &State, service: &str) -> Self {
+        state
+            .service(service)
+            .map_or_else(|| Self::labeled(state, service), |it| Self::of_record(state, it))
+    }
+
+    /// Like `of`, for a record that may not be stored yet.
+    pub(super) fn of_record(state: &State, service: &Service) -> Self {
+        let mut holdings = Self::labeled(state, service.name());
+        holdings.add_borrowed(state, service);
+        holdings
+    }
+
+    fn labeled(state: &State, service: &str) -> Self {
         let index = state.current_index();
         let sites = index.sites.get(service).cloned().unwrap_or_default();
         Self { sites, unlabeled: index.unlabeled }

@@ -14,18 +14,22 @@
 //! - `readiness.rs`: the tasks that have been ready and no longer are
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances
 //! - `members.rs`: the commands that add and remove the members of a database
-//! - `placement.rs`: checks agents against placement constraints
+//! - `choice.rs`: chooses an agent under placement constraints, also for files and moves
+//! - `placement.rs`: failure domains, and the choice of disks
 //! - `ports.rs`: matches reserved ports with those of a definition
 //! - `secrets.rs`: encrypted secrets, and the updates that their changes start
 //! - `teams.rs`: the records of teams, and the limits that they put on services
+//! - `borrowed.rs`: existing volumes that instances use
 //! - `unlabeled.rs`: volumes that an instance would pass over
 //! - `volumes.rs`: the disks and ids of new volumes
 //! - `cleanup.rs`: trashes volumes and ends deletions
 
 mod affected;
 mod apply;
+pub mod borrowed;
 pub mod budget;
 mod changes;
+pub mod choice;
 mod cleanup;
 pub mod cycle;
 mod history;
@@ -277,6 +281,7 @@ impl State {
             }
             (_, Some(_) | None) => return Err(ServiceRefusal::Unknown),
         };
+        self.borrow_volumes(&mut revised, &command.action);
         revised.differences.extend(self.unlabeled_warning(&revised.service, &command.action));
         let bytes = msgpack::encode(&revised.service).len();
         if bytes > RECORD_BYTES_MAX {
@@ -296,6 +301,8 @@ impl State {
             let holdings = Holdings::of(self, old.name());
             let sites = old.all_sites(&holdings);
             service.unfilled.clear();
+            // With its own volumes gone, a later service of this name may borrow again.
+            service.borrowed.retain(|_, loan| *loan == borrowed::Loan::Current);
             service.discard(self, &sites, |_| true);
             self.check_unprotected(&service)?;
             for site in sites.iter().filter(|site| self.agent(&site.agent_id).is_none()) {
@@ -310,7 +317,8 @@ impl State {
             Lifecycle::Deleted if service.discarded != old.discarded => Lifecycle::Deleted,
             Lifecycle::Deleted => return Err(ServiceRefusal::Unknown),
         };
-        let differences = trash_lines(old, &service);
+        let mut differences = trash_lines(old, &service);
+        differences.extend(old.kept_lines(|_| deletes_volumes));
         Ok(Revised { service, change: ServiceChange::Deleted, differences })
     }
 
@@ -417,6 +425,8 @@ impl State {
         // A deletion that keeps the volumes also keeps those of a replaced instance.
         if old.lifecycle == Lifecycle::Active {
             service.discard(self, &sites, |_| true);
+            service.end_loans(index, |_| true);
+            lines.extend(old.kept_lines(|other| other == index));
         }
         self.check_unprotected(service)?;
         if let Some(rollout) = &mut service.rollout {

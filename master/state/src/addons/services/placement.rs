@@ -1,4 +1,4 @@
-//! Decides whether an agent satisfies the placement constraints of a service.
+//! The failure domains and disks that the placement of a service refers to.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,9 +9,9 @@ use resources::resource::{DiskSourceKind, Resource};
 use super::Service;
 use super::definition::{DiskChoice, Placement, Spread, Volume};
 use super::holdings::{Holdings, Part, Site};
+use crate::State;
 use crate::agents::Agent;
 use crate::command::level;
-use crate::{Code, Message, State};
 
 /// Returns the value of an attribute as `placement` and templates see it.
 #[must_use]
@@ -23,9 +23,8 @@ pub fn attribute_text(value: &AttributeValue) -> String {
     }
 }
 
-fn attribute(agent: &Agent, name: &str) -> Option<String> {
-    let found = agent.info.attributes.iter().find(|attribute| attribute.name == name)?;
-    Some(attribute_text(&found.value))
+pub(super) fn attribute<'a>(agent: &'a Agent, name: &str) -> Option<&'a AttributeValue> {
+    agent.info.attributes.iter().find(|it| it.name == name).map(|it| &it.value)
 }
 
 impl Placement {
@@ -34,36 +33,7 @@ impl Placement {
     pub fn domain(&self, agent: &Agent) -> Option<String> {
         match self.spread.as_ref()? {
             Spread::Agent => Some(agent.id.to_string()),
-            Spread::Attribute(name) => attribute(agent, name),
-        }
-    }
-
-    /// Checks an agent, given the failure domains that other instances have.
-    ///
-    /// # Errors
-    /// States the constraint that the agent fails, as a predicate of the agent.
-    pub fn check(&self, agent: &Agent, taken: &BTreeSet<String>) -> Result<(), Message> {
-        let is_own = |host: &String| {
-            [&agent.info.hostname, &agent.info.host].iter().any(|it| it.eq_ignore_ascii_case(host))
-        };
-        if !self.hosts.is_empty() && !self.hosts.iter().any(is_own) {
-            return Err(Code::HostNotListed.into());
-        }
-        for (name, value) in &self.attributes {
-            if attribute(agent, name).as_ref() != Some(value) {
-                return Err(Code::LacksAttribute(name.clone(), Some(value.clone())).into());
-            }
-        }
-        let is_taken = self.domain(agent).map(|domain| taken.contains(&domain));
-        match (&self.spread, is_taken) {
-            (None, _) | (Some(_), Some(false)) => Ok(()),
-            (Some(Spread::Agent), _) => Err(Code::AgentTaken.into()),
-            (Some(Spread::Attribute(name)), None) => {
-                Err(Code::LacksAttribute(name.clone(), None).into())
-            }
-            (Some(Spread::Attribute(name)), Some(true)) => {
-                Err(Code::DomainTaken(name.clone()).into())
-            }
+            Spread::Attribute(name) => attribute(agent, name).map(attribute_text),
         }
     }
 }
@@ -105,6 +75,12 @@ impl Site {
 impl State {
     pub(crate) const fn has_stable_addresses(&self) -> bool {
         self.level >= level::STABLE_ADDRESSES
+    }
+
+    /// Returns whether an instance may be restored on its site regardless of its placement. Where
+    /// it has only kept volumes, another instance may have taken the failure domain.
+    pub(crate) fn holds_domain(&self, site: &Site) -> bool {
+        site.is_occupied() || self.level < level::SPREAD_OF_RESTORES
     }
 
     /// Returns the failure domains that the selected instances have or are moving to. `is_selected`

@@ -8,6 +8,7 @@ use resources::types::id::{CheckpointId, FrameworkId, Principal, TaskId, VolumeI
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
+use super::borrowed::{Loan, Slot};
 use super::budget::Freeze;
 use super::cycle::Cycle;
 use super::definition::Definition;
@@ -82,6 +83,9 @@ pub struct Service {
     /// recovery or replacement.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub never_ready: BTreeSet<(u32, JobId)>,
+    /// The volumes that instances use or have used, although the service did not make them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub borrowed: BTreeMap<Slot, Loan>,
 }
 
 /// The volumes that a replacement has sent to the trash.

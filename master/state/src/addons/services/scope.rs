@@ -101,6 +101,7 @@ impl Service {
             aliases,
             unready,
             member_changes,
+            borrowed,
             has_hostnames: _,
             history: _,
             last_primary: _,
@@ -112,6 +113,7 @@ impl Service {
             || (roles, shrinkable, unfilled) != (&self.roles, &self.shrinkable, &self.unfilled)
             || (abandoned, discarded, freezes) != (&self.abandoned, &self.discarded, &self.freezes)
             || (aliases, member_changes) != (&self.aliases, &self.member_changes)
+            || *borrowed != self.borrowed
         {
             return Scope::All;
         }

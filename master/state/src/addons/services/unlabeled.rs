@@ -1,6 +1,8 @@
 //! Volumes that have the id of an instance's volume but not its labels, such as one made for an
-//! import. The instance would start on an empty volume beside it, so it waits.
+//! import. The instance would start on an empty volume beside it, so it waits until it has borrowed
+//! the volume. It also waits for a borrowed volume that is missing.
 
+use super::borrowed::{Loan, Slot};
 use super::definition::Volume;
 use super::holdings::Holdings;
 use super::record::Service;
@@ -33,6 +35,10 @@ impl State {
         let (_, definition) = service.target(index);
         definition.volumes.iter().find_map(|volume| {
             let (instance, name) = (definition.instance_name(index), &volume.name);
+            if self.level >= level::BORROWED_VOLUMES {
+                let slot = (index, definition.role.clone(), name.clone());
+                return self.awaited_loan(service, holdings, &slot).map(Message::from);
+            }
             let id = format!("{instance}-{name}");
             let mut agents = holdings.agents_with_unlabeled(&id).filter_map(|it| self.agent(it));
             let agent = agents.find(|agent| {
@@ -49,6 +55,25 @@ impl State {
         })
     }
 
+    fn awaited_loan(&self, service: &Service, holdings: &Holdings, slot: &Slot) -> Option<Code> {
+        let reason = match service.borrowed.get(slot) {
+            Some(Loan::Ended) => return None,
+            Some(Loan::Current) => Code::BorrowedMissing(
+                service.definition.instance_name(slot.0),
+                service.id_of(slot)?,
+            ),
+            None => {
+                let (id, agent_id, obstacle) = self.find_loan(service, holdings, slot)?;
+                Code::NotBorrowed(
+                    id,
+                    agent_id,
+                    obstacle.unwrap_or(Code::BorrowingNotRequested).into(),
+                )
+            }
+        };
+        (!service.has_volume(self, holdings, slot)).then_some(reason)
+    }
+
     /// Returns the warning for a request after which an instance waits for this reason.
     pub(super) fn unlabeled_warning(
         &self,
@@ -59,7 +84,7 @@ impl State {
         if !adds || self.level < level::RESTORE_HOLDS || service.definition.volumes.is_empty() {
             return None;
         }
-        let holdings = Holdings::of(self, service.name());
+        let holdings = Holdings::of_record(self, service);
         let found = (0..service.desired()).find_map(|it| self.passed_over(service, &holdings, it));
         found.map(|reason| Code::InstanceWaits(reason).into())
     }

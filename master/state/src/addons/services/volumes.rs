@@ -37,12 +37,21 @@ impl Volume {
 
 impl Definition {
     /// Returns the id for a new volume. If an earlier volume, such as one in the trash, has the
-    /// usual id on this agent, a serial number is appended.
+    /// usual id on this agent, a serial number is appended. A borrowed volume counts on all agents.
     #[must_use]
-    pub fn new_volume_id(&self, index: u32, agent: &Agent, volume: &Volume) -> Option<VolumeId> {
+    pub fn new_volume_id(
+        &self,
+        service: &Service,
+        index: u32,
+        agent: &Agent,
+        volume: &Volume,
+    ) -> Option<VolumeId> {
         let usual = format!("{}-{}", self.instance_name(index), volume.name);
         let usual = VolumeId::parse(usual).ok()?;
-        match last_serial(agent.total.volumes_starting_with(&self.role, &usual), usual.as_str()) {
+        let last =
+            last_serial(agent.total.volumes_starting_with(&self.role, &usual), usual.as_str());
+        let slot = (index, self.role.clone(), volume.name.clone());
+        match last.or_else(|| service.borrowed.contains_key(&slot).then_some(1)) {
             None => Some(usual),
             Some(last) => VolumeId::parse(format!("{usual}.{}", last.saturating_add(1))).ok(),
         }

@@ -234,6 +234,7 @@ fn classify(known: &Agent, registration: &Registration, found: Reregistration) -
         && found.agent.unavailable == known.unavailable
         && found.agent.failed_disks == known.failed_disks
         && found.agent.ownership.reports == known.ownership.reports
+        && found.agent.ownership.imports == known.ownership.imports
         && found.agent.presence == known.presence
         && (found.agent.adopted.is_none() || found.agent.adopted == known.adopted);
     let is_in_sync = known.status == AgentStatus::Registered && found.agent.status == known.status;

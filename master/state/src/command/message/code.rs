@@ -167,6 +167,24 @@ pub enum Code {
     HostNotListed,
     // Teams
     Team(Role, Box<Team>),
+    // Borrowed volumes
+    Borrows(String, VolumeId, AgentId),
+    KeepsBorrowed(VolumeId),
+    MoreBorrowed(usize),
+    BorrowedNotResized(String),
+    BorrowedMissing(String, VolumeId),
+    NotBorrowed(VolumeId, AgentId, Message),
+    BorrowingNotRequested,
+    BorrowedBy(String),
+    VolumeAlsoOn(AgentId),
+    VolumeOfOtherPrincipal,
+    VolumeOfFramework(FrameworkId),
+    VolumeShared,
+    OtherVolumesOn(AgentId),
+    TooManyBorrowed(usize),
+    MovesWithInstance(MoveSubject, String),
+    BorrowedChanged(MoveSubject),
+    ReservationHasOtherVolume(MoveSubject, VolumeId),
     // Shared settings
     Settings(Box<crate::values::SharedFlags>),
 }

@@ -41,6 +41,49 @@ pub(super) fn sentence(code: &Code) -> String {
              holdfast.instance={index} --label holdfast.volume={volume}`, import the data, and \
              scale up"
         ),
+        Borrows(instance, id, agent) => {
+            format!("{instance} uses the existing volume {id} on {agent}, at its present size")
+        }
+        KeepsBorrowed(id) => {
+            format!("volume {id} is left as it is, because the service did not make it")
+        }
+        MoreBorrowed(count) => format!("the same holds for {count} more volumes"),
+        BorrowedNotResized(name) => format!(
+            "warning: the size of '{name}' does not apply to volumes that the service did not \
+             make; stop their instances, and resize them with `holdfast apply` or `holdfast \
+             volume`"
+        ),
+        BorrowedMissing(instance, id) => format!(
+            "volume {id}, which the service did not make, is missing or in the trash; restore or \
+             create it, or start empty with `holdfast service replace {instance}`"
+        ),
+        NotBorrowed(id, agent, cause) => {
+            format!("it cannot use the existing volume {id} on {agent}: {cause}")
+        }
+        BorrowingNotRequested => "apply the service again to confirm that it should".into(),
+        BorrowedBy(instance) => {
+            format!("instance {instance} uses it; rename the service or its volume")
+        }
+        VolumeAlsoOn(agent) => format!("{agent} has a volume of this id too; destroy one of them"),
+        VolumeOfOtherPrincipal => {
+            "the role is guarded; apply the service as the volume's principal".into()
+        }
+        VolumeOfFramework(id) => format!("it belongs to framework {id}, which is still registered"),
+        VolumeShared => "a service cannot use a shared volume".into(),
+        OtherVolumesOn(agent) => {
+            format!("the instance's other volumes are on {agent}; move it there")
+        }
+        TooManyBorrowed(limit) => format!("a service can use at most {limit} existing volumes"),
+        MovesWithInstance(subject, instance) => format!(
+            "{subject} is used by instance {instance}; use `holdfast service move {instance}`"
+        ),
+        BorrowedChanged(subject) => {
+            format!("the volumes of {subject} have changed; repeat the move")
+        }
+        ReservationHasOtherVolume(subject, id) => format!(
+            "{subject} uses a volume whose reservation also holds volume {id}; delete the \
+             service, which keeps its volumes, move the reservation, and apply the service again"
+        ),
         FixedPortMissing(number) => {
             format!("the move needs port {number}, which is taken or not in the agent's resources")
         }

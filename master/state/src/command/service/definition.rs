@@ -11,6 +11,7 @@ pub use super::backup_policy::{BackupPolicy, Keep};
 pub use super::checks::{Health, Members, Probe, Ready};
 pub use super::process::{Content, File, Limits, Process, Program, Stop};
 use crate::command::level;
+pub use crate::values::{DiskChoice, Placement, Spread};
 
 /// Maximum length of the name of a service, port or volume.
 pub const NAME_BYTES_MAX: usize = 48;
@@ -161,51 +162,6 @@ pub struct Volume {
     /// The disk for a new volume. `None` is any that has room. Existing volumes stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskChoice>,
-}
-
-/// The disks that a volume may be placed on.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DiskChoice {
-    /// The ROOT disk.
-    Root,
-    /// Any PATH disk.
-    Path,
-    /// Any MOUNT disk.
-    Mount,
-    /// The PATH or MOUNT disk with this root, a normalized absolute path.
-    At(String),
-}
-
-impl std::fmt::Display for DiskChoice {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Root => "root",
-            Self::Path => "path",
-            Self::Mount => "mount",
-            Self::At(root) => root,
-        })
-    }
-}
-
-/// Constraints on the agents of new instances. Instances that are already placed stay.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placement {
-    /// What no two instances may share.
-    pub spread: Option<Spread>,
-    /// Attributes that the agent must have, with their values.
-    pub attributes: BTreeMap<String, String>,
-    /// The hostnames or addresses of the only agents to use. Empty for any agent.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub hosts: Vec<String>,
-}
-
-/// The failure domain of an instance.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Spread {
-    /// At most one instance on each agent.
-    Agent,
-    /// At most one instance for each value of this attribute.
-    Attribute(String),
 }
 
 /// Checks the name of a service, port or volume.

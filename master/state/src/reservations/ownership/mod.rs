@@ -3,12 +3,14 @@
 //! and attaches to a later one with the same name.
 //!
 //! - `holds.rs`: what a restore of the masters holds back
+//! - `imports.rs`: new volumes that wait for their data
 //! - `leases.rs`: reservations with a time to live
 //! - `locks.rs`: the resources that moves have locked
 //! - `purges.rs`: bulk removal by role, framework or label
 //! - `reclaim.rs`: issues the orders that leases and purges need
 
 pub mod holds;
+mod imports;
 pub mod leases;
 pub(crate) mod locks;
 pub mod purges;
@@ -23,7 +25,7 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
 use resources::set::volume_index::VolumeIndex;
-use resources::types::id::FrameworkId;
+use resources::types::id::{FrameworkId, Seq};
 
 use self::holds::Holds;
 use self::leases::Lease;
@@ -45,6 +47,8 @@ pub(crate) struct Ownership {
     pub(crate) claims: PersistentMap<PurgeId, Claim>,
     pub(crate) locks: PersistentMap<MoveId, Lock>,
     pub(crate) holds: Holds,
+    /// Volumes that wait for an import, each with the first order of its declaration.
+    pub(crate) imports: PersistentMap<VolumeName, Seq>,
     /// The stamps of the volumes, while a restore of the masters needs them.
     pub(crate) reports: PersistentMap<VolumeName, CopyReport>,
     /// Protected and trashed volumes. Snapshots store them in the agent's own row.
@@ -146,6 +150,7 @@ impl Agent {
             Operation::Unreserve { resources } => self.remove_emptied(resources),
             Operation::Create { volumes } => {
                 self.remove_creators(volumes);
+                self.drop_imports(volumes);
                 let Some(owner) = owner else { return };
                 for name in volumes.iter().filter_map(volume_name) {
                     self.ownership.creators.insert_mut(name, owner.clone());

@@ -47,8 +47,7 @@ pub(super) fn kind(line: &Line<'_>) -> Option<CommandKind> {
         ["evacuate", name] => {
             let copy =
                 Some(CopyOptions { bytes_per_second: None, grace, moves_reservations: true });
-            let drain =
-                DrainRequest { copy, max_grace: None, mark_gone: false, overrides_budget: false };
+            let drain = DrainRequest { copy, ..DrainRequest::default() };
             MoveCommand::Drain(agent(name), DrainAction::Start(drain))
         }
         ["drain-move", name, source, target] => {
@@ -78,5 +77,5 @@ fn subject(text: &str, source: &AgentId) -> MoveSubject {
     }
     let (key, value) = text.split_once(':').unwrap();
     let labels = vec![Label { key: key.into(), value: Some(value.into()) }];
-    MoveSubject::Instance { name: value.to_owned(), labels }
+    MoveSubject::Instance { name: value.to_owned(), labels, borrowed: Vec::new() }
 }

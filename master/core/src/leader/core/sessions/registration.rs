@@ -317,7 +317,8 @@ fn normalize_disks(state: &State, registration: &mut Registration) {
     registration.unavailable.sort_by_key(volume_name);
 }
 
-/// Keeps the stamps out of the log unless a restore needs them. They change with each launch.
+/// Keeps the stamps out of the log unless a restore or an awaited import needs them. They change
+/// with each launch.
 fn drop_needless_stamps(state: &State, registration: &mut Registration) {
     let is_needed = || {
         state.is_restore_unfinished()
@@ -328,7 +329,9 @@ fn drop_needless_stamps(state: &State, registration: &mut Registration) {
                 .is_some_and(|agent| agent.has_holds() || state.needs_reports(agent))
     };
     if state.level() < level::COPY_STATES || !is_needed() {
-        registration.copies = Vec::new();
+        let agent = state.agent_by_checkpoint(&registration.checkpoint_id);
+        registration.copies.retain(|copy| agent.is_some_and(|it| it.is_import_reported(copy)));
+        registration.copies.shrink_to_fit();
     }
     let mut bytes = 0;
     registration.copies.retain(|copy| {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use agent_protocol::copy::{Generation, PARENTS_MAX, Parent, Stamping};
+use agent_protocol::copy::{Fill, Generation, PARENTS_MAX, Parent, Stamping};
 use agent_protocol::message::{MasterMessage, Order};
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -30,6 +30,9 @@ pub(super) fn stamped_messages(
 fn stamping(state: &State, agent: &Agent, order: &Order) -> Option<Stamping> {
     let record = || agent.pending.get(&order.seq);
     match &order.operation {
+        Operation::Create { volumes } if volumes.iter().any(|it| agent.awaits_import(it)) => {
+            Some(Stamping::Create(Some(Fill::Restore)))
+        }
         Operation::Create { .. } => Some(Stamping::Create(state.fill_of(record()?))),
         Operation::Launch(launch) if launch.volumes().next().is_some() => {
             let index = record()?.index;

@@ -10,7 +10,6 @@ use resources::types::id::CheckpointId;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::target::named;
 use super::{Backup, Catalog, Job, JobKind, JobPhase, Purpose, RUNNING_JOBS_MAX, Schedule};
 use crate::addons::jobs::conflicts::Activity;
 use crate::addons::services::Service;
@@ -177,7 +176,10 @@ impl State {
         let mut all = service.volumes(self, site);
         all.retain(|(name, _)| definition.volume(name).is_some());
         all.sort_by_key(|(_, volume)| split_serial(volume).map(|(_, serial)| serial));
-        let volumes = named(all.into_iter().map(|(_, volume)| volume));
+        let ids = all
+            .into_iter()
+            .filter_map(|(name, it)| Some((name.to_owned(), it.volume_id()?.clone())));
+        let volumes: NamedVolumes = ids.collect();
         let agent = self.agent(&site.agent_id).filter(|agent| {
             agent.check_ready_to_move().is_ok()
                 && volumes.values().all(|id| agent.is_available(&(site.role.clone(), id.clone())))

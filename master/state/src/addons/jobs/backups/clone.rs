@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::start::Draft;
 use super::target::Filling;
 use super::{JobKind, Purpose};
+use crate::addons::services::borrowed::Loan;
 use crate::addons::services::cycle::CloneHazard;
 use crate::addons::services::definition::Definition;
 use crate::addons::services::holdings::{Holdings, Site};
@@ -57,6 +58,8 @@ impl Draft<'_> {
         let service = self.state.addons.services.get_mut(name).expect("applied above");
         let all: BTreeSet<u32> = (0..service.desired()).collect();
         Arc::make_mut(service).unfilled = all;
+        // The data comes from the backup, even if a volume with an instance's id exists.
+        Arc::make_mut(service).borrowed.values_mut().for_each(|it| *it = Loan::Ended);
         // Under its own name, the service takes the place of an original that is gone.
         let original = &self.request.service;
         if let Some(hazard) = hazard(&service.definition, original)

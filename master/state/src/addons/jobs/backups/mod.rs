@@ -65,7 +65,6 @@ pub use self::probe::ProbeResult;
 pub use self::proof::Proof;
 use super::conflicts::Activity;
 use crate::addons::services::Service;
-use crate::addons::services::holdings::owner;
 use crate::command::backup::{BackupCommand, JobError, JobId};
 use crate::command::service::ServiceRefusal;
 use crate::command::{Effect, Rejection, Response};
@@ -181,7 +180,7 @@ impl State {
         volumes: &[Resource],
     ) -> Result<(), Rejection> {
         for volume in volumes {
-            let Some((owner, id)) = owner(volume).zip(volume.volume_id()) else { continue };
+            let Some((owner, id)) = self.user_of(volume).zip(volume.volume_id()) else { continue };
             let conflict =
                 self.check_conflicts(Activity::Move, &format!("{}-{}", owner.service, owner.index));
             // A volume that the instance does not use may move at the same time as the instance.

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Job, JobKind};
 use crate::addons::services::Service;
-use crate::addons::services::holdings::owner;
 use crate::command::backup::JobError;
 use crate::command::level;
 use crate::values::digest;
@@ -116,7 +115,8 @@ impl State {
 
     /// Finds the probe with this id among those of an agent's instances.
     pub(crate) fn find_probe(&self, agent: &Agent, id: u64) -> Option<BackupWork> {
-        let owners = agent.total.volumes().filter(|_| id & PROBE_BIT != 0).filter_map(owner);
+        let owners =
+            agent.total.volumes().filter(|_| id & PROBE_BIT != 0).filter_map(|it| self.user_of(it));
         let mut probes =
             owners.filter_map(|it| self.due_probe(self.service(it.service)?, it.index, None));
         probes.find(|(own, work)| own.id == agent.id && work.job == id).map(|it| it.1)

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Backup, Catalog, Job, JobKind, JobPhase, Needs, Purpose};
 use crate::addons::services::Service;
+use crate::addons::services::choice::Chooser;
 use crate::command::backup::{JobError, JobId};
 use crate::command::level;
 use crate::{Agent, Moment, State};
@@ -91,8 +92,10 @@ impl State {
         let others = self.agents().filter(|it| Some(&it.checkpoint_id) != writer && is_usable(it));
         let mut others: Vec<&Agent> =
             others.filter(|_| self.level >= level::BACKUP_PROOFS).collect();
+        let placement = &catalog.definition.placement;
+        let chooser = Chooser { state: self, placement, taken: &BTreeSet::new() };
         others.sort_by_cached_key(|agent| {
-            let fits = catalog.definition.placement.check(agent, &BTreeSet::new()).is_ok();
+            let fits = chooser.check(agent).is_ok();
             let failure = catalog.failed_readers.iter().position(|it| *it == agent.checkpoint_id);
             (failure, Some(&agent.info.hostname) == host, !(fits && agent.activation.is_active()))
         });

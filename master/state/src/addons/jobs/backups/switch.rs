@@ -9,6 +9,8 @@ use super::target::named;
 use super::{Job, JobKind, JobPhase};
 use crate::addons::jobs::switch::{Fate, Switch};
 use crate::addons::services::Service;
+use crate::addons::services::borrowed::is_borrowed;
+use crate::addons::services::choice::Chooser;
 use crate::addons::services::cycle::{DataState, StartReason};
 use crate::addons::services::holdings::{Holdings, Site};
 use crate::command::backup::{JobError, JobId};
@@ -89,15 +91,17 @@ impl State {
         if let Some(agent) = self.agent_by_checkpoint(&job.agent).filter(|_| !stays) {
             let holdings = Holdings::of(self, service.name());
             let taken = self.taken_domains(service, &holdings, |other, _| other != job.index);
-            service.definition.placement.check(agent, &taken).map_err(|rule| {
-                JobError::Unsuitable(agent.id.clone(), Code::BreaksPlacement(rule).into())
+            let placement = &service.definition.placement;
+            Chooser { state: self, placement, taken: &taken }.check(agent).map_err(|rule| {
+                JobError::Unsuitable(agent.id.clone(), Code::BreaksPlacement(rule.into()).into())
             })?;
         }
         for (site, volumes) in &sites {
             let Some(agent) = self.agent(&site.agent_id) else { continue };
             agent.check_not_moving(volumes)?;
             if job.kind != JobKind::Recover {
-                volumes.iter().try_for_each(|volume| agent.check_trashable(volume))?;
+                let mut own = volumes.iter().filter(|it| !is_borrowed(it));
+                own.try_for_each(|volume| agent.check_trashable(volume))?;
             }
         }
         Ok(())
@@ -121,11 +125,15 @@ impl State {
 
         service.abandoned.retain(|it| it.index != job.index || it.checkpoint_id != job.agent);
         let mut old = Vec::new();
-        for (site, volumes) in sites.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
+        service.end_loans(job.index, |name| job.volumes.contains_key(name));
+        for (site, mut volumes) in sites.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
             if site.checkpoint_id != job.agent {
                 service.abandon(&site, is_recovery && job.is_forced);
             }
-            old.push((site.agent_id, volumes));
+            volumes.retain(|it| !is_borrowed(it));
+            if !volumes.is_empty() {
+                old.push((site.agent_id, volumes));
+            }
         }
         let successor = &|old: &Resource| {
             Some((job.role.clone(), job.volumes.get(named([old]).keys().next()?)?.clone()))

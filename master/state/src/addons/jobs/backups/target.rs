@@ -16,6 +16,7 @@ use crate::Agent;
 use crate::addons::jobs::room::{Room, Want};
 use crate::addons::jobs::target::{Owners, Target};
 use crate::addons::services::Service;
+use crate::addons::services::choice::Chooser;
 use crate::addons::services::definition::secret_of_instance;
 use crate::addons::services::definition::{Content, Definition, Volume};
 use crate::addons::services::holdings::{Holdings, Owner, Part, Site, owner};
@@ -118,7 +119,7 @@ impl Filling<'_> {
             // A lost instance gets no turn in the update that makes room for its backup.
             let latest = service.definition.volume(&volume.name).unwrap_or(volume);
             let volume = Volume { size: volume.size.max(latest.size), ..latest.clone() };
-            let id = definition.new_volume_id(index, agent, &volume);
+            let id = definition.new_volume_id(service, index, agent, &volume);
             let (disk, id) = free.take(Want::Disk(&volume)).zip(id).ok_or_else(|| {
                 let needed = Resource::plain("disk", Value::Scalar(volume.size));
                 JobError::NoRoom(agent.id.clone(), Box::new(needed))
@@ -218,6 +219,7 @@ impl<'a> Draft<'a> {
         let (state, service) = (&self.state, filling.service);
         let holdings = Holdings::of(state, service.name());
         let taken = state.taken_domains(service, &holdings, |other, _| other != filling.index);
+        let chooser = Chooser { state, placement: &service.definition.placement, taken: &taken };
         let admits = |agent: &Agent| {
             self.check_usable(agent)?;
             agent.check_no_holds()?;
@@ -225,9 +227,10 @@ impl<'a> Draft<'a> {
             if !agent.activation.is_active() {
                 return Err(unsuitable(Code::AgentInactive));
             }
-            let broken = service.definition.placement.check(agent, &taken).err();
-            let broken = broken.filter(|_| !filling.is_home(agent));
-            broken.map_or(Ok(()), |rule| Err(unsuitable(Code::BreaksPlacement(rule))))
+            let home = filling.home.as_ref().filter(|_| filling.is_home(agent));
+            let stays = home.is_some_and(|site| state.holds_domain(site));
+            let broken = chooser.check(agent).err().filter(|_| !stays);
+            broken.map_or(Ok(()), |rule| Err(unsuitable(Code::BreaksPlacement(rule.into()))))
         };
         let mut candidates: Vec<&Agent> = match wanted {
             Some(id) => vec![state.known_agent(id)?],

@@ -1,17 +1,18 @@
 //! What a service requires of the move of an instance: its placement holds on the target, and a
 //! replacement or a deletion takes precedence.
 
-use std::collections::BTreeSet;
-
 use resources::resource::Resource;
 use resources::types::id::{AgentId, CheckpointId};
 
 use super::{Move, Phase};
+use crate::addons::services::borrowed::is_borrowed;
+use crate::addons::services::choice::Chooser;
 use crate::addons::services::holdings::{Holdings, instance_labels};
 use crate::addons::services::{Lifecycle, Service};
 use crate::agents::Agent;
 use crate::command::moves::MoveSubject;
 use crate::command::{Code, Effect};
+use crate::reservations::safeguards::volume_name;
 use crate::{Moment, State};
 
 impl State {
@@ -36,14 +37,14 @@ impl State {
         let holdings = Holdings::of(self, service.name());
         let agent_id = service.home(self, &holdings, index).site()?.agent_id.clone();
         let labels = instance_labels(service.name(), index);
-        Some((MoveSubject::Instance { name: name.to_owned(), labels }, agent_id))
-    }
-
-    /// Returns whether an agent has the attributes that the subject of a move needs.
-    #[must_use]
-    pub fn has_attributes_for(&self, subject: &MoveSubject, agent: &Agent) -> bool {
-        let placement = self.service_of_subject(subject).map(|(it, _)| &it.definition.placement);
-        placement.is_none_or(|placement| placement.check(agent, &BTreeSet::new()).is_ok())
+        Some((
+            MoveSubject::Instance {
+                name: name.to_owned(),
+                labels,
+                borrowed: service.borrowed_by(index),
+            },
+            agent_id,
+        ))
     }
 
     /// Checks the placement on the target, also against the targets of other running moves.
@@ -59,7 +60,9 @@ impl State {
             return Ok(());
         }
         let taken = self.taken_domains(service, &holdings, |other, _| other != index);
-        service.definition.placement.check(target, &taken).map_err(Code::BreaksPlacement)
+        let placement = &service.definition.placement;
+        let chooser = Chooser { state: self, placement, taken: &taken };
+        chooser.check(target).map_err(|rule| Code::BreaksPlacement(rule.into()))
     }
 
     /// Returns whether a move can begin its final pass as soon as its instance has stopped.
@@ -89,6 +92,36 @@ impl State {
         self.awaits_stop(job) && (job.request.overrides_budget || is_stopped())
     }
 
+    /// Returns the name of the instance that has borrowed a volume and belongs on its agent.
+    pub(crate) fn borrower_on(&self, agent: &Agent, volume: &Resource) -> Option<String> {
+        let user = self.user_of(volume).filter(|_| is_borrowed(volume))?;
+        let (service, holdings) = (self.service(user.service)?, Holdings::of(self, user.service));
+        let home = service.home(self, &holdings, user.index).site()?;
+        (home.agent_id == agent.id).then(|| service.definition.instance_name(user.index))
+    }
+
+    /// Checks that a move keeps each instance with its borrowed volumes, and that the move of an
+    /// instance takes no other volume along.
+    fn check_borrowed(
+        &self,
+        subject: &MoveSubject,
+        source: &CheckpointId,
+        volumes: &[Resource],
+    ) -> Result<(), Code> {
+        let MoveSubject::Instance { borrowed, .. } = subject else {
+            let agent = self.agent_by_checkpoint(source);
+            let user = volumes.iter().find_map(|it| self.borrower_on(agent?, it));
+            return user.map_or(Ok(()), |it| Err(Code::MovesWithInstance(subject.clone(), it)));
+        };
+        let Some((service, index)) = self.service_of_subject(subject) else { return Ok(()) };
+        if service.borrowed_by(index) != *borrowed {
+            return Err(Code::BorrowedChanged(subject.clone()));
+        }
+        let mut names = volumes.iter().filter(|it| is_borrowed(it)).filter_map(volume_name);
+        let other = names.find(|it| !borrowed.is_empty() && !borrowed.contains(it));
+        other.map_or(Ok(()), |(_, id)| Err(Code::ReservationHasOtherVolume(subject.clone(), id)))
+    }
+
     /// Checks that the service is not giving up the instance's place or volumes on these agents.
     pub(super) fn check_service_keeps(
         &self,
@@ -96,6 +129,7 @@ impl State {
         agents: [&CheckpointId; 2],
         volumes: &[Resource],
     ) -> Result<(), Code> {
+        self.check_borrowed(subject, agents[0], volumes)?;
         let Some((service, index)) = self.service_of_subject(subject) else { return Ok(()) };
         let mut abandoned = service.abandoned.iter().filter(|it| it.index == index);
         let mut discarded = service.discarded.iter().filter(|it| it.checkpoint_id == *agents[0]);

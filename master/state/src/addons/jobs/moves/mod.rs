@@ -8,10 +8,12 @@
 //!
 //! - `start.rs`: checks a request, and lists what the target needs
 //! - `progress.rs`: the phases
+//! - `placement.rs`: the constraints on the target
 //! - `instances.rs`: what a service requires of a move
 //! - `reservations.rs`: the parts of a reservation, and the executors that use them
 
 mod instances;
+mod placement;
 mod progress;
 mod reservations;
 mod start;

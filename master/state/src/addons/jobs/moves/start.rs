@@ -42,16 +42,36 @@ impl Agent {
             MoveSubject::Volume(role, id) => {
                 self.total.find_volume(role, id).into_iter().cloned().collect()
             }
-            MoveSubject::Instance { labels, .. } => {
+            MoveSubject::Instance { labels, borrowed, .. } => {
                 let is_trashed = |resource: &Resource| {
                     self.safeguard(resource).is_some_and(|it| it.kind() == SafeguardKind::Trashed)
                 };
                 let scope = Scope::Labels(labels.clone());
                 let all = self.in_scope(&scope);
-                all.filter(|it| !self.is_inactive_copy(it) && !is_trashed(it)).cloned().collect()
+                let mut parts: Vec<Resource> =
+                    all.filter(|it| !self.is_inactive_copy(it)).cloned().collect();
+                for volume in borrowed.iter().filter_map(|(role, id)| self.borrowable(role, id)) {
+                    // Two volumes may be in one reservation.
+                    if !parts.contains(volume) {
+                        parts.push(volume.clone());
+                        parts.extend(self.reserved_with(volume));
+                    }
+                }
+                parts.retain(|it| !is_trashed(it));
+                parts
             }
             MoveSubject::Reservation(_, stack) => self.parts_of(stack),
         }
+    }
+
+    /// Returns a volume of a subject whose directory is missing or on a failed disk.
+    #[must_use]
+    pub fn unavailable_volume_of(&self, subject: &MoveSubject) -> Option<VolumeId> {
+        if self.unavailable.is_empty() {
+            return None;
+        }
+        let parts = self.resources_to_move(subject);
+        parts.iter().filter_map(volume_name).find(|it| !self.is_available(it)).map(|(_, id)| id)
     }
 
     /// Checks that an agent can take part in a new move.
@@ -115,6 +135,7 @@ impl State {
             self.check_reservation_of_move(&source, request, &wanted)?;
         } else {
             self.check_subject_of_move(&source, request, &volumes)?;
+            self.check_rest_unused(&source, &request.subject, &wanted)?;
         }
         self.check_service_keeps(&request.subject, [&source.checkpoint_id, &target], &volumes)
             .and_then(|()| self.check_placement(&request.subject, target_agent))
@@ -203,6 +224,7 @@ impl State {
         }
         self.check_no_restore(source, volumes)?;
         source.check_not_moving(volumes)?;
+        source.check_imported(volumes)?;
         source.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
         if volumes.iter().filter_map(volume_name).any(|name| !source.is_available(&name)) {
             return refuse(Code::DirectoryUnavailable(subject.clone()));
@@ -217,6 +239,26 @@ impl State {
             return refuse(Code::InUse(subject.clone(), in_use.tasks().to_vec()));
         }
         Ok(())
+    }
+
+    /// Refuses the move of an instance while a framework uses what is reserved with its borrowed
+    /// volumes.
+    fn check_rest_unused(
+        &self,
+        source: &Agent,
+        subject: &MoveSubject,
+        parts: &[Resource],
+    ) -> Result<(), Rejection> {
+        let rest = parts.iter().filter(|it| is_movable(it) && !it.is_persistent_volume());
+        let volumes =
+            Vec::from_iter(rest.filter(|it| source.used.counterpart(it).is_some()).cloned());
+        if volumes.is_empty() || self.service_of_subject(subject).is_none() {
+            return Ok(());
+        }
+        let in_use =
+            Rejection::VolumesInUse { agent_id: source.id.clone(), volumes, tasks: Vec::new() };
+        let tasks = self.with_blocking_tasks(in_use).tasks().to_vec();
+        Err(refusal(&source.id, Code::InUse(subject.clone(), tasks)))
     }
 
     fn check_reservation_of_move(
@@ -259,18 +301,21 @@ impl State {
         let (mut copies, instance) =
             (wanted.to_vec(), instance.filter(|_| self.has_stable_addresses()));
         if instance.is_some() {
-            copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target, it));
+            // A borrowed volume is known by its id.
+            let own = copies.iter_mut().filter(|it| owner(it).is_some());
+            own.for_each(|it| _ = avoid_trashed_ids(target, it));
         }
         let mut free = Room::offered(target);
-        if request.subject.stack().is_some() {
+        let whole = || wanted.iter().filter(|it| is_movable(it));
+        if request.subject.stack().is_some() || instance.is_some() && whole().next().is_some() {
             // The target's labelled reservations must stay whole too.
             free.0 = free.0.filter(|it| !is_movable(it));
             // A framework may have recorded its port numbers.
-            if let Some(number) = wanted.iter().find_map(|it| taken_port(&free, it)) {
+            if let Some(number) = whole().find_map(|it| taken_port(&free, it)) {
                 return Err(refusal(&target.id, Code::FixedPortMissing(number)));
             }
         }
-        place(free, target, &copies, instance, self.level).map_err(|code| {
+        place(free, target, &copies, instance, self).map_err(|code| {
             match instance.and_then(|it| Some((it.0, self.obstacle_on(target, it, &copies)?))) {
                 Some((service, error)) => error.for_service(service.name()),
                 None => refusal(&target.id, code),
@@ -292,7 +337,7 @@ impl State {
             let name = instance.0.definition.instance_name(instance.1);
             return Some(JobError::TargetHasSuperseded(name, target.id.clone()));
         }
-        let fits = |room| place(room, target, copies, Some(instance), self.level).is_ok();
+        let fits = |room| place(room, target, copies, Some(instance), self).is_ok();
         self.room_in_trash(target, copies.first()?.reservation_role()?, fits)
     }
 }
@@ -315,13 +360,21 @@ fn defined_volume<'a>(service: &'a Service, resource: &Resource) -> Option<&'a V
     service.definition.volume(&name)
 }
 
+/// Returns the equivalent definition of a volume for which a file has chosen a disk.
+fn declared_volume(state: &State, resource: &Resource) -> Option<Volume> {
+    let id = resource.volume_id()?;
+    let disk = Some(state.declared_placement(&resource.reservations, Some(id))?.disk.clone()?);
+    let (name, size) = (id.to_string(), resource.value.quantity());
+    Some(Volume { name, path: String::new(), size, disk })
+}
+
 /// Chooses the target's counterpart of each resource. `instance` is their service and index.
 fn place(
     mut free: Room,
     target: &Agent,
     wanted: &[Resource],
     instance: Option<(&Service, u32)>,
-    level: u32,
+    state: &State,
 ) -> Result<Vec<Part>, Code> {
     let mut avoided = Ranges::default();
     if let Some((service, index)) = instance {
@@ -336,21 +389,27 @@ fn place(
     let unusual = instance.map_or_else(Ranges::default, |_| avoided.union(&database_ports()));
     // Ports outside the default range are offered for the services that fix them.
     let all = Ranges::from_unsorted(vec![Range { begin: 0, end: u16::MAX.into() }]);
-    let fixable =
-        (level >= level::MEMBER_KEYS).then(|| unusual.union(&all.difference(&default_ports())));
+    let fixable = (state.level >= level::MEMBER_KEYS)
+        .then(|| unusual.union(&all.difference(&default_ports())));
     // Only the ports of a service get other numbers.
-    let renumbers = level < level::WHOLE_RESERVATIONS || !wanted.iter().any(is_movable);
+    let renumbers = state.level < level::WHOLE_RESERVATIONS
+        || instance.is_some()
+        || !wanted.iter().any(is_movable);
     let avoided = fixable.into_iter().chain([unusual, avoided]).filter(|_| renumbers);
     let avoided: Vec<Ranges> = avoided.collect();
-    let volume = |it: &Resource| defined_volume(instance?.0, it).filter(|it| it.disk.is_some());
+    let volume = |it: &Resource| {
+        let defined = instance.and_then(|(service, _)| defined_volume(service, it));
+        defined.filter(|it| it.disk.is_some()).cloned().or_else(|| declared_volume(state, it))
+    };
     let mut order: Vec<_> = wanted.iter().enumerate().collect();
-    order.sort_by_key(|(_, it)| volume(it).map_or(u8::MAX, Volume::placement_rank));
+    order.sort_by_key(|(_, it)| volume(it).as_ref().map_or(u8::MAX, Volume::placement_rank));
     let mut parts = BTreeMap::new();
     for (position, resource) in order {
         if let Some((role, id)) = target.volume_named_like(resource).and_then(volume_name) {
             return Err(Code::VolumeIdTaken(role, id));
         }
-        let chooser = volume(resource);
+        let chosen = volume(resource);
+        let chooser = chosen.as_ref();
         let taken = free.take(Want::Like { original: resource, chooser, avoided: &avoided });
         let taken = taken.ok_or_else(|| shortage(&free, resource, chooser))?;
         let source = taken.disk.as_ref().and_then(|disk| disk.source.clone());

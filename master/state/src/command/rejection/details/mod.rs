@@ -377,6 +377,7 @@ const fn safeguard_hint(guard: SafeguardKind) -> &'static str {
     match guard {
         SafeguardKind::Protected => "Remove the protection first, with `holdfast volume unprotect`",
         SafeguardKind::Moving => "Wait for the move or cancel it; see `holdfast move list`",
+        SafeguardKind::AwaitingImport => "Fill it with `holdfast volume import`, or destroy it",
         SafeguardKind::Moved => {
             "A newer copy exists, and moving it back destroys this one. While the newer one is \
              absent or unavailable, the trash keeps this one; `holdfast doctor` has the steps"

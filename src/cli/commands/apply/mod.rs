@@ -1,38 +1,42 @@
 //! `holdfast apply -f FILE`: submits a desired state (`POST /api/v1/apply`), or several operations
 //! (`POST /api/v1/transaction`), in JSON, YAML or TOML.
+//!
+//! - `files.rs`: reads and joins the files
+
+mod files;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
-use edge::input::json::describe;
-use master::services::file::desired;
-use proto::json::check_names;
-use proto::mesos::v1::offer::Operation;
+use resources::types::role::Role;
 use schema::mesos::{Raw, Slave};
-use schema::{ApplyResult, DesiredState, ItemChange, TransactionRequest, routes};
+use schema::{
+    ApplyFailure, ApplyResult, DesiredState, ErrorReason, ItemChange, TransactionRequest, routes,
+};
 use serde_json::{Map, Value, json};
 
-use super::quota;
+use self::files::{File, OPERATIONS};
+use super::{quota, team};
 use crate::cli::client::{Client, decode};
-use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, print_data, print_line, print_warnings};
+use crate::cli::mutation::{Mutation, show_dry_run};
+use crate::cli::output::{Output, human, print_data, print_line, print_warnings};
 use crate::cli::resolve::agent;
-use crate::document;
-use crate::exit::{DETAIL_INDENT, Failure};
+use crate::exit::{DETAIL_INDENT, DRIFT, Failure};
 use crate::progress::Progress;
 
-const OPERATIONS: &str = "operations";
-const LISTS: [&str; 2] = ["volumes", "reservations"];
+/// The time that each item adds to the timeout of the request.
+const TIME_PER_ITEM: Duration = Duration::from_millis(20);
 const VERSIONS: &str = "if_versions";
 
 /// Description of the file format, for `--help`.
 const FORMAT_HELP: &str = "\
 The file states the result, so it is safe to apply again. Leaving an item out deletes nothing.
 
-  volumes:       # optional: agent, attributes, path, protected, absent
+  volumes:       # optional: agent, attributes, spread, disk, protected, absent
     - {id: orders, role: db, size: 10GiB}
-  reservations:  # optional: agent, attributes, absent
+  reservations:  # optional: volumes, agent, attributes, spread, labels, absent
     - {name: batch, role: ads, resources: {cpus: 2, mem: 4GiB}}
 
 Or it lists operations, which run each time:
@@ -51,9 +55,18 @@ Example: holdfast apply -f volumes.yaml --dry-run";
 #[derive(Debug, Args)]
 #[command(after_help = FORMAT_HELP)]
 pub(crate) struct Apply {
-    /// File in JSON, YAML or TOML; - reads standard input
-    #[arg(short = 'f', long = "file", value_name = "FILE")]
-    file: PathBuf,
+    /// File in JSON, YAML or TOML, or a directory of them; may be repeated; - reads standard input
+    #[arg(short = 'f', long = "file", value_name = "FILE", required_unless_present = "export")]
+    file: Vec<PathBuf>,
+    /// Like --dry-run, but exit with 6 if the cluster differs from the file
+    #[arg(long)]
+    check: bool,
+    /// Print the present reservations and volumes as a file
+    #[arg(long, conflicts_with_all = ["file", "check", "allow_data_loss", "dry_run", "wait"])]
+    export: bool,
+    /// Export only this role
+    #[arg(long, value_name = "ROLE", requires = "export", conflicts_with = "file")]
+    role: Option<String>,
     /// Allow smaller volumes, removing absent items, and empty volumes for those of gone agents
     #[arg(long)]
     allow_data_loss: bool,
@@ -61,19 +74,106 @@ pub(crate) struct Apply {
     mutation: Mutation,
 }
 
-#[derive(Debug, PartialEq)]
-enum File {
-    /// A desired state in YAML or JSON.
-    Desired(String),
-    Operations(Map<String, Value>),
+/// Runs the command.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    principal: Option<&str>,
+    mut apply: Apply,
+) -> Result<(), Failure> {
+    if apply.check {
+        apply.mutation.set_dry_run();
+    }
+    let result = if apply.export {
+        export(client, output, apply.role.as_deref()).await
+    } else {
+        match load(client, principal, &apply.file).await {
+            Ok(File::Desired(text, items)) => {
+                let count = items.iter().map(|it| 1 + it.nested().len()).sum();
+                declare(client, output, &apply, text, count).await
+            }
+            Ok(File::Operations(body)) => match transact(client, output, &apply, body).await {
+                // This result lists its own failures.
+                Ok(Some(dry_run)) => return show_dry_run(&dry_run, output),
+                other => other.map(drop),
+            },
+            Err(failure) => Err(failure),
+        }
+    };
+    result.or_else(|failure| fail(output, failure, client.last_error.take()))
 }
 
-/// Runs the command.
-pub(crate) async fn run(client: &mut Client, output: Output, apply: Apply) -> Result<(), Failure> {
-    let mut body = match read(&apply.file)? {
-        File::Desired(text) => return declare(client, output, &apply, text).await,
-        File::Operations(body) => body,
+async fn export(client: &mut Client, output: Output, role: Option<&str>) -> Result<(), Failure> {
+    // The keys of a newer master belong in the file too.
+    let call = routes::export_state().query(role.map(|it| ("role", it))).returning::<Value>();
+    let file = client.get(call).await?.value;
+    print_data(if output.is_data() { output } else { Output::Yaml }, &file)
+}
+
+/// Reads the files. Asks for the caller's role only if they lack nothing else.
+async fn load(
+    client: &mut Client,
+    principal: Option<&str>,
+    paths: &[PathBuf],
+) -> Result<File, Failure> {
+    let texts = files::read(paths)?;
+    let with =
+        |role: Option<&str>| files::join(&texts, role.and_then(|it| Role::parse(it).ok()).as_ref());
+    match with(None) {
+        Err(_) if principal.is_some() => {
+            with(Some("ROLE"))?;
+            with(team::own_role(client, principal).await.as_deref())
+        }
+        result => result,
+    }
+}
+
+/// Completes a failure from the master's JSON error, and prints that in the formats for programs.
+fn fail(output: Output, mut failure: Failure, error: Option<Value>) -> Result<(), Failure> {
+    let (reason, error) = match failure {
+        Failure::Exit(_) | Failure::Help(_) => return Err(failure),
+        Failure::Usage(_) => (ErrorReason::InvalidRequest, None),
+        Failure::Refused(_) => (ErrorReason::InvalidRequest, error),
+        Failure::NoLeader(_) => (ErrorReason::NoLeader, error),
+        Failure::Conflict(_) => (ErrorReason::Conflict, error),
+        // The refusal of a retry says nothing about the attempt before it.
+        Failure::Unknown(_) => {
+            let is_of_call =
+                |it: &Value| it["code"] == "DeadlineExceeded" || it["applied"].is_object();
+            (ErrorReason::OutcomeUnknown, error.filter(is_of_call))
+        }
     };
+    let error = error.unwrap_or_else(|| json!({"reason": reason, "message": failure.text()}));
+    let details: ApplyFailure = serde_json::from_value(error.clone()).unwrap_or_default();
+    if output.is_data() {
+        print_data(output, &error)?;
+    } else if let Some(applied) = &details.applied {
+        lines(applied, true).iter().try_for_each(|line| print_line(line))?;
+    }
+    for (position, refusal) in details.refusals.iter().enumerate() {
+        let (item, body) = (&refusal.item, &refusal.error.body);
+        if position > 0 {
+            failure.add_detail(&format!("and: {}", human::translate(&body.message)));
+            failure.add_detail(&format!("next: {}", human::translate(&body.hint)));
+        }
+        if !body.message.to_lowercase().contains(&item.to_lowercase()) {
+            failure.add_detail(&format!("item: {item}"));
+        }
+    }
+    Err(failure)
+}
+
+/// Submits operations. Returns the result of a dry run, which it does not print.
+async fn transact(
+    client: &mut Client,
+    output: Output,
+    apply: &Apply,
+    mut body: Map<String, Value>,
+) -> Result<Option<::client::Reply<schema::DryRun>>, Failure> {
+    if apply.check {
+        let text = "--check needs 'volumes' or 'reservations'; for operations, use --dry-run";
+        return Err(Failure::Usage(text.to_owned()));
+    }
     let agents = agent::all(client).await?;
     // A repeat must send the same ids, even if an agent has gone since.
     let found = resolve(&mut body.clone(), &agents, BTreeMap::new());
@@ -82,11 +182,12 @@ pub(crate) async fn run(client: &mut Client, output: Output, apply: Apply) -> Re
     let body = Value::Object(body);
     // The file is sent as it is, because the masters accept more of Mesos' JSON than the schema.
     let call = routes::apply_transaction(&TransactionRequest::default()).text(body.to_string());
-    apply.mutation.send(client, output, call, None, "transaction applied").await?;
-    if !apply.mutation.is_dry_run() {
-        quota::warn_above_limits(client, &reserved_roles(&body)).await;
+    if apply.mutation.is_dry_run() {
+        return client.preview(call).await.map(Some);
     }
-    Ok(())
+    apply.mutation.send(client, output, call, None, "transaction applied").await?;
+    quota::warn_above_limits(client, &reserved_roles(&body)).await;
+    Ok(None)
 }
 
 async fn declare(
@@ -94,10 +195,14 @@ async fn declare(
     output: Output,
     apply: &Apply,
     text: String,
+    count: usize,
 ) -> Result<(), Failure> {
     let call = routes::apply_state(&DesiredState::default()).text(text);
     let request =
         apply.mutation.request(client, call.flag("allow_data_loss", apply.allow_data_loss));
+    let work = TIME_PER_ITEM * u32::try_from(count).unwrap_or(u32::MAX);
+    let request =
+        request.may_take(apply.mutation.wait_timeout().unwrap_or_default().saturating_add(work));
     let waits = apply.mutation.wait_timeout().is_some() && !apply.mutation.is_dry_run();
     let progress = waits.then(|| Progress::start("waiting for the agents"));
     let result = decode::<ApplyResult>(client.execute(request).await?)?;
@@ -115,7 +220,8 @@ async fn declare(
         let roles: Vec<&str> = kept.map(|it| it.role.as_str()).collect();
         quota::warn_above_limits(client, &roles).await;
     }
-    Ok(())
+    let differs = items().any(|it| it.drifted || it.change != ItemChange::Unchanged);
+    if apply.check && differs { Err(Failure::Exit(DRIFT)) } else { Ok(()) }
 }
 
 fn lines(result: &ApplyResult, has_waited: bool) -> Vec<String> {
@@ -132,6 +238,8 @@ fn lines(result: &ApplyResult, has_waited: bool) -> Vec<String> {
         lines.push("the file has no items; nothing was changed".to_owned());
     } else if result.dry_run {
         lines.push("dry run: nothing was changed".to_owned());
+    } else if !result.transaction_ids.is_empty() && !has_waited {
+        lines.push("to wait for the agents, repeat the command with --wait".to_owned());
     } else if let Some(id) = result.transaction_id.as_ref().filter(|_| !has_waited) {
         lines.push(format!("to wait for the agents, run: holdfast operation wait {id}"));
     }
@@ -144,47 +252,6 @@ fn reserved_roles(body: &Value) -> Vec<&str> {
     let resources = operations.filter_map(|it| it["reserve"]["resources"].as_array()).flatten();
     let roles = resources.map(|it| [&it["reservations"][0]["role"], &it["role"]]);
     roles.flatten().filter_map(Value::as_str).collect()
-}
-
-/// Reads and parses the file.
-fn read(path: &Path) -> Result<File, Failure> {
-    let usage = |reason: String| Failure::Usage(format!("--file {}: {reason}", path.display()));
-    let (mut text, extension) = (document::text(path).map_err(usage)?, document::extension(path));
-    let parsed = document::parse(&text, &extension);
-    // Other formats are sent as they are, so that an id such as 007 stays what was typed.
-    let is_toml = document::format(&text, &extension).map_err(usage)? == "toml";
-    if is_toml {
-        text = parsed.clone().map_err(usage)?.to_string();
-    }
-    let has_list = LISTS.iter().any(|key| text.contains(key));
-    let has_operations =
-        parsed.as_ref().map_or(text.contains(OPERATIONS), |it| it.get(OPERATIONS).is_some());
-    match desired::parse(&text) {
-        Ok(_) if has_list => return Ok(File::Desired(text)),
-        Err(error) if !has_operations && (has_list || parsed.is_ok()) => {
-            return Err(usage(if is_toml { error.message } else { error.to_string() }));
-        }
-        Ok(_) | Err(_) => {}
-    }
-    let parsed = parsed.map_err(usage)?;
-    if let Some(key) = LISTS.into_iter().find(|key| parsed.get(*key).is_some()) {
-        return Err(usage(format!("'{key}' and '{OPERATIONS}' must be in separate files")));
-    }
-    // The masters skip unknown keys, as Mesos does, so a misspelt one would change the operation.
-    for (index, operation) in parsed[OPERATIONS].as_array().into_iter().flatten().enumerate() {
-        let mut members = operation.as_object().cloned().unwrap_or_default();
-        members.remove("agent_id");
-        check_names::<Operation>(&members.into())
-            .map_err(|unknown| usage(format!("{OPERATIONS}[{index}]: {}", describe(&unknown))))?;
-    }
-    match parsed {
-        Value::Object(body) if body.get(OPERATIONS).is_some_and(Value::is_array) => {
-            Ok(File::Operations(body))
-        }
-        _ => Err(usage(format!(
-            "expected an object with a list 'volumes', 'reservations' or '{OPERATIONS}'"
-        ))),
-    }
 }
 
 /// Replaces agent names with ids. Adds those that it has to look up to `ids`, which it returns.
@@ -232,41 +299,5 @@ mod tests {
         assert!(resolve(unknown.as_object_mut().unwrap(), &agents, ids.clone()).is_err());
         let mut gone = json!({"if_versions": {"a": 7}});
         assert!(resolve(gone.as_object_mut().unwrap(), &[], ids).is_ok());
-    }
-
-    #[test]
-    fn files() {
-        let folder = tempfile::tempdir().unwrap();
-        let written = |name: &str, text: &str| {
-            let path = folder.path().join(name);
-            std::fs::write(&path, text).unwrap();
-            read(&path)
-        };
-        let operation =
-            File::Operations(parsed(json!({OPERATIONS: [{"agent_id": "S1", "type": "RESERVE"}]})));
-        let object =
-            written("a.json", r#"{"operations": [{"agent_id": "S1", "type": "RESERVE"}]}"#);
-        assert_eq!(object.unwrap(), operation);
-        let table = "[[operations]]\nagent_id = \"S1\"\ntype = \"RESERVE\"\n";
-        assert_eq!(written("a.toml", table).unwrap(), operation);
-        let list = "operations:\n- agent_id: S1\n  type: RESERVE\n";
-        assert_eq!(written("A.YAML", list).unwrap(), operation);
-        let state = "volumes: [{id: 007, role: operations, size: 1GiB}]\n---\nreservations:\n";
-        assert_eq!(written("state", state).unwrap(), File::Desired(state.to_owned()));
-        let table = "[[volumes]]\nid = 'a'\nrole = 'db'\nsize = 64\n";
-        assert!(matches!(written("state", table), Ok(File::Desired(_))));
-        for (name, text) in [
-            ("both.yaml", "volumes: []\noperations: []"),
-            ("b.json", "[]"),
-            ("c.json", "{"),
-            ("d.toml", "="),
-            ("e.yaml", "a: ["),
-            ("g.yml", "a: 1"),
-            ("f", "{}"),
-            ("key.yaml", "operations: [{reserve: {resources: [{rol: a}]}}]"),
-            ("value.yaml", "operations: [{type: RESERV}]"),
-        ] {
-            assert!(matches!(written(name, text), Err(Failure::Usage(_))), "{name}");
-        }
     }
 }

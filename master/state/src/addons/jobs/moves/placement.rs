@@ -1,0 +1,85 @@
+//! The constraints on the target of a move: those of a service, and those that a file declared.
+
+use std::collections::BTreeSet;
+
+use resources::resource::Resource;
+
+use crate::State;
+use crate::addons::services::choice::{Chooser, Unmet};
+use crate::addons::services::definition::Placement;
+use crate::addons::services::holdings::Holdings;
+use crate::agents::Agent;
+use crate::command::moves::MoveRequest;
+use crate::values::{DeclaredPlacement, PlacementKey};
+
+/// A placement, and the failure domains that the other replicas have under it.
+type Constraint<'a> = (&'a Placement, BTreeSet<String>);
+
+fn covers((stack, volume): &PlacementKey, part: &Resource) -> bool {
+    part.reservations == *stack && volume.as_ref().is_none_or(|id| part.volume_id() == Some(id))
+}
+
+impl State {
+    /// Returns the constraints that a chosen target must all meet.
+    #[must_use]
+    pub fn constraints_of_move(&self, request: &MoveRequest) -> Vec<Constraint<'_>> {
+        let of_service = self.service_of_subject(&request.subject).map(|(service, index)| {
+            let holdings = Holdings::of(self, service.name());
+            let taken = self.taken_domains(service, &holdings, |other, _| other != index);
+            (&service.definition.placement, taken)
+        });
+        of_service.into_iter().chain(self.declared_constraints(request)).collect()
+    }
+
+    /// Checks the target of a move against the placements that files have declared.
+    ///
+    /// # Errors
+    /// Returns the first constraint that the target fails.
+    pub fn check_declared_placement(&self, request: &MoveRequest) -> Result<(), Unmet> {
+        let Some(target) = self.agent(&request.target) else { return Ok(()) };
+        for (placement, taken) in self.declared_constraints(request) {
+            Chooser { state: self, placement, taken: &taken }.check(target)?;
+        }
+        Ok(())
+    }
+
+    fn declared_constraints(&self, request: &MoveRequest) -> Vec<Constraint<'_>> {
+        let Some(source) = self.agent(&request.source) else { return Vec::new() };
+        let parts = source.resources_to_move(&request.subject);
+        let mut declared: Vec<&DeclaredPlacement> = Vec::new();
+        for found in parts.iter().flat_map(|it| self.placements_of(it)) {
+            if found.placement != Placement::default() && !declared.contains(&found) {
+                declared.push(found);
+            }
+        }
+        declared.into_iter().map(|it| (&it.placement, self.domains_of_others(it, &parts))).collect()
+    }
+
+    /// Returns the failure domains that the other members of a spread group have or are moving to.
+    /// Visits every agent for each member.
+    fn domains_of_others(
+        &self,
+        declared: &DeclaredPlacement,
+        own: &[Resource],
+    ) -> BTreeSet<String> {
+        let role = own.first().and_then(Resource::reservation_role);
+        let Some((role, group)) = role.zip(declared.group.as_deref()) else {
+            return BTreeSet::new();
+        };
+        let members = self.spread_group(role, group);
+        let others: Vec<_> = members.filter(|key| !own.iter().any(|it| covers(key, it))).collect();
+        let has_member = |agent: &&Agent| {
+            others.iter().any(|key| {
+                agent.parts_of(&key.0).iter().any(|it| covers(key, it) && !agent.is_trashed(it))
+            })
+        };
+        let targets = self.running_moves().filter_map(|job| {
+            let source = self.agent_by_checkpoint(&job.source)?;
+            let parts = source.resources_to_move(&job.request.subject);
+            let is_member = others.iter().any(|key| parts.iter().any(|it| covers(key, it)));
+            self.agent_by_checkpoint(&job.target).filter(|_| is_member)
+        });
+        let agents = self.agents().filter(has_member).chain(targets);
+        agents.filter_map(|agent| declared.placement.domain(agent)).collect()
+    }
+}

@@ -1,0 +1,131 @@
+"""Backs up the example framework's volume under writes, loses its machine, and follows the runbook.
+
+The framework runs throughout. Its journal fails the test if a task ever starts on an empty volume.
+"""
+
+import json
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import hosts
+import installed
+from deployment import blocks, enter, run_steps
+from hosts import holdfast, query, require, until
+from installed import ROOT, run
+from owners import WORK_DIR, Ledger, SharedHost
+from soak.journal import ROLLBACK
+
+PAGE = "backups/volume-backups.md"
+UNIT = "holdfast-volume-backup@ledger"
+(RUNBOOK,) = blocks(f"{PAGE}#A machine is lost")
+ENVIRONMENT = RUNBOOK.splitlines()[0]
+
+
+def archives() -> list[str]:
+    found = json.loads(run(None, f"{ENVIRONMENT}; restic snapshots --json"))
+    return [it["id"] for it in found if it["paths"][0].endswith(".tar")]
+
+
+def break_off(program: str, pattern: str, script: str) -> str:
+    """Runs a script that must fail, because a program stops in the middle of an archive."""
+    wrapper = Path(f"broken-{program}", program).resolve()
+    wrapper.parent.mkdir()
+    real = f'/usr/local/bin/{program} "$@"'
+    wrapper.write_text(
+        f'#!/bin/sh\ncase "$*" in {pattern}) {real} | head -c 20480; exit 1;; esac\nexec {real}\n'
+    )
+    wrapper.chmod(0o755)
+    *earlier, last = script.splitlines()
+    return run(None, "\n".join([f"PATH={wrapper.parent}:$PATH", *earlier, f"! {last} 2>&1"]))
+
+
+def declared() -> list[dict[str, Any]]:
+    return list(query("apply --export --role ledger")["reservations"])
+
+
+class VolumeBackups(SharedHost):
+    def run_on(self, host: str, command: str) -> None:
+        if command.split() == ["systemctl", "enable", "--now", f"{UNIT}.timer"]:
+            require((ROOT / "packaging/systemd/holdfast-volume-backup@.timer").exists(), "no timer")
+        elif command.split() == ["systemctl", "start", f"{UNIT}.service"]:
+            require(self.run_unit() == 0, "the timer's service has failed")
+        else:
+            super().run_on(host, command)
+
+    def run_unit(self) -> int:
+        unit = installed.start(self.masters[0], ROOT / f"packaging/systemd/{UNIT}.service")
+        return unit.wait(hosts.DEADLINE)
+
+    def start(self) -> None:
+        self.deploy()
+        hosts.shell("mkdir /mnt/backups; mount --bind /run/shared /mnt/backups")
+        ids = {it["hostname"]: it["id"] for it in query("agent list")}
+        self.ids = {"S0": ids[self.host], "S1": ids[self.spare]}
+        self.runbook = re.sub(r"\bS[01]\b", lambda it: self.ids[it[0]].split("-")[-1], RUNBOOK)
+        holdfast(f"agent deactivate {self.spare} --wait")
+        self.ledger = Ledger(self.masters)
+        holdfast(f"agent reactivate {self.spare} --wait")
+
+    def back_up(self) -> None:
+        writer = self.ledger.latest()
+        self.follow(blocks(f"{PAGE}#Setting up")[0], self.masters[0])
+        self.ledger.check()
+        self.saved_rows = self.ledger.latest().count
+        require(self.run_unit() == 0, "the second backup has failed")
+        self.ledger.check()
+        require(self.ledger.latest() is writer, "a backup has ended the task")
+        log = Path(f"{self.masters[0]}-{UNIT}.log").read_text()
+        require("whole export" not in log, log)
+        self.good, self.before = archives(), declared()
+
+    def lose_the_machine(self) -> None:
+        save = f"{ENVIRONMENT}\nholdfast-volume-backup save ledger"
+        printed = break_off("holdfast", "volume?export*", save)
+        require("was not saved" in printed, printed)
+        # That run has left files of root, which the unit could not read.
+        hosts.shell("chown -R holdfast /mnt/backups/ledger-volumes")
+        self.power_off()
+        require(self.run_unit() != 0, "the backup of a dead machine has succeeded")
+        require(archives() == self.good, "a failed export has changed the snapshots")
+
+    def interrupt_the_restore(self) -> None:
+        printed = break_off("restic", "*dump*.tar", self.runbook)
+        require("still waits for its data" in printed, printed)
+        for host in self.masters:
+            self.run_on(host, "systemctl restart holdfast-master")
+        self.run_on(self.spare, "systemctl restart holdfast-agent")
+        log = self.ledger.log
+        offset = len(log.read_text())
+        until(lambda: require("only a part" in log.read_text()[offset:], "no offer of the CPUs"))
+        require(f"LAUNCH on {self.spare}" not in log.read_text(), "the empty volume was offered")
+        require(query("volume list")[0].get("incoming"), "the volume does not wait")
+
+    def restore(self) -> None:
+        lost = self.ledger.latest()
+        self.ledger.journal.allowed_losses["ledger", ROLLBACK] += 1
+        script = f"{ENVIRONMENT}\n{self.runbook.splitlines()[-1]}"
+        print(run(None, script))
+        self.ledger.check()
+        require(self.ledger.latest().host == self.spare, "the task runs elsewhere")
+        volume = Path(f"/run/hosts/{self.spare}{WORK_DIR}/volumes/roles/ledger/ledger")
+        rows = [it for it in (volume / "rows").read_text().split() if it.endswith(lost.id)]
+        require(rows == [f"{n + 1}@{lost.id}" for n in range(len(rows))], f"a gap in {rows}")
+        require(len(rows) >= self.saved_rows, f"{len(rows)} of {self.saved_rows} rows are back")
+        print(f"{len(rows)} rows are back; {self.saved_rows} were written before the backup")
+        require(declared() == [it | {"agent": self.ids["S1"]} for it in self.before], declared())
+        require("already has its data" in run(None, script), "a repeat has imported again")
+        require(self.run_unit() == 0, "the timer does not follow the volume")
+        self.ledger.check()
+
+
+def main(folder: str) -> None:
+    enter(folder)
+    it = VolumeBackups(WORK_DIR)
+    loss = it.lose_the_machine, it.interrupt_the_restore, it.restore
+    run_steps("volume-backups", it.start, it.back_up, *loss)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])
