@@ -116,6 +116,17 @@ fn an_instance_that_gets_other_data_leaves_the_volume_and_does_not_return() {
 }
 
 #[test]
+fn a_restore_gets_as_much_disk_as_the_borrowed_volume_has() {
+    let mut keys = policy(&json!({}));
+    keys["volumes"] = json!([{"name": "data", "size": "8MiB"}]);
+    let mut world = borrowing(&keys);
+    world.back_up();
+    world.start_job(RESTORE).unwrap();
+    world.complete_jobs();
+    assert!(world.reserved(0).contains("db-0-data.2:50"), "{}", world.reserved(0));
+}
+
+#[test]
 fn an_instance_waits_for_a_missing_volume_and_follows_it() {
     let mut world = borrowing(&one());
     run(&mut world, ServiceAction::Suspend { instance: None, is_forced: false });

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use agent_protocol::backup::{Method, NamedVolumes, RestoreCommand, WorkKind};
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::resource::value::{Range, Value};
+use resources::resource::value::{Range, Scalar, Value};
 use resources::types::id::AgentId;
 
 use super::start::Draft;
@@ -16,6 +16,7 @@ use crate::Agent;
 use crate::addons::jobs::room::{Room, Want};
 use crate::addons::jobs::target::{Owners, Target};
 use crate::addons::services::Service;
+use crate::addons::services::borrowed::is_borrowed;
 use crate::addons::services::choice::Chooser;
 use crate::addons::services::definition::secret_of_instance;
 use crate::addons::services::definition::{Content, Definition, Volume};
@@ -53,6 +54,14 @@ impl Filling<'_> {
 
     fn is_home(&self, agent: &Agent) -> bool {
         self.home.as_ref().is_some_and(|site| site.agent_id == agent.id)
+    }
+
+    /// Returns the size of a borrowed volume, whose data may exceed the size in the definition.
+    fn borrowed_size(&self, name: &str) -> Scalar {
+        let part = Part::Volume(name.to_owned());
+        let mut parts = self.home.iter().flat_map(|site| &site.parts);
+        let found = parts.find(|(own, it)| *own == part && is_borrowed(it));
+        found.map(|(_, it)| it.value.quantity()).unwrap_or_default()
     }
 
     /// Returns the resources other than volumes that the instance needs on a new agent, each with
@@ -118,7 +127,8 @@ impl Filling<'_> {
             }
             // A lost instance gets no turn in the update that makes room for its backup.
             let latest = service.definition.volume(&volume.name).unwrap_or(volume);
-            let volume = Volume { size: volume.size.max(latest.size), ..latest.clone() };
+            let size = volume.size.max(latest.size).max(self.borrowed_size(&volume.name));
+            let volume = Volume { size, ..latest.clone() };
             let id = definition.new_volume_id(service, index, agent, &volume);
             let (disk, id) = free.take(Want::Disk(&volume)).zip(id).ok_or_else(|| {
                 let needed = Resource::plain("disk", Value::Scalar(volume.size));

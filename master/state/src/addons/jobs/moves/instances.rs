@@ -102,7 +102,7 @@ impl State {
 
     /// Checks that a move keeps each instance with its borrowed volumes, and that the move of an
     /// instance takes no other volume along.
-    fn check_borrowed(
+    pub(super) fn check_borrowed(
         &self,
         subject: &MoveSubject,
         source: &CheckpointId,

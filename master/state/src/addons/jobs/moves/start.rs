@@ -223,6 +223,8 @@ impl State {
             return refuse(Code::AlreadyMoving(subject.clone(), id));
         }
         self.check_no_restore(source, volumes)?;
+        // This comes before the check for tasks, because stopping them would not help.
+        self.check_borrowed(subject, &source.checkpoint_id, volumes).or_else(refuse)?;
         source.check_not_moving(volumes)?;
         source.check_imported(volumes)?;
         source.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
