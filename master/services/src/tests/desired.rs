@@ -182,6 +182,7 @@ fn nested_volumes_share_the_agent_of_their_reservation_and_add_to_its_disk() {
     rig.check(&reservation("resources: {cpus: 1}, labels: {a: b}"), "has `labels: {}`");
     let other = reservation("volumes: [{id: v, size: 96}]").replace("name: r", "name: s");
     rig.check(&other, "exists in another reservation on agent c-S0");
+    rig.check(&other.replace("name: s", "principal: fw"), "exists in another reservation");
     rig.check(&reservation("absent: true, volumes: []"), "the disk of its volume 'v'");
     rig.check(&reservation("absent: true, volumes: [{id: v}]"), "Removed");
     assert_eq!(rig.world.reserved(0), "");

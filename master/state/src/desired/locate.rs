@@ -7,7 +7,7 @@ use resources::resource::Resource;
 use resources::resource::stack::Stack;
 use resources::types::id::{AgentId, OperationId};
 
-use super::catalog::{Key, Subject, subjects_of};
+use super::catalog::{Key, Subject, labelled, subjects_of};
 use super::planner::Planner;
 use super::{Catalog, Item, ItemKind, Obstacle, Refusal};
 use crate::addons::services::holdings::service_label;
@@ -144,7 +144,10 @@ impl Planner<'_> {
             let mut all = self.unselected(item);
             // A framework may give all its volumes one id, and tell them apart by their labels.
             if let Some(stack) = parent.and_then(|it| it.0.stack.as_ref()) {
-                all.retain(|it| it.1.reservations == *stack);
+                // A copy that a file has made still counts: its entry may have lost its `name`.
+                let kinds = [ItemKind::Reservation, ItemKind::Volume];
+                let is_named = |it: &Resource| kinds.iter().any(|of| labelled(it, *of).is_some());
+                all.retain(|it| it.1.reservations == *stack || is_named(it.1));
             }
             return all;
         };
