@@ -130,6 +130,7 @@ class DesiredVolume(_Desired, total=False):
     path: str
     protected: bool
     shared: bool
+    await_import: bool
 
 
 class DesiredReservation(_Desired, total=False):
