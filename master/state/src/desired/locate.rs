@@ -125,6 +125,14 @@ impl Planner<'_> {
             let is_live = it.is_persistent_volume() && !agent.is_trashed(it);
             !agent.is_inactive_copy(it) && (is_live || item.name.kind == ItemKind::Reservation)
         });
+        // Restored masters put the source of a move in the trash, without the move's lock.
+        let holders = |is_trashed: bool| -> BTreeSet<AgentId> {
+            let volumes = all.iter().filter(|it| it.1.is_persistent_volume());
+            let selected = volumes.filter(|it| it.0.is_trashed(it.1) == is_trashed);
+            selected.map(|it| it.0.id.clone()).collect()
+        };
+        let (live, old) = (holders(false), holders(true));
+        all.retain(|it| live.is_empty() || live.contains(&it.0.id) || !old.contains(&it.0.id));
         Ok(all)
     }
 
