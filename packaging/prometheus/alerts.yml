@@ -401,6 +401,30 @@ groups:
           summary: A scheduled failover drill is {{ $value | humanizeDuration }} overdue.
           runbook: docs/operate/alerts.md#holdfastdrilloverdue
 
+      - alert: HoldfastHealingRefused
+        expr: max(master_healing_refused and on (instance) holdfast:reference_master) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Healing has refused its next step for a lost machine.
+          runbook: docs/operate/alerts.md#holdfasthealingrefused
+
+      - alert: HoldfastHealingFailed
+        expr: max(master_healing_failed and on (instance) holdfast:reference_master) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A power cycle or another step of healing has failed.
+          runbook: docs/operate/alerts.md#holdfasthealingfailed
+
+      - alert: HoldfastHealingLostWrites
+        expr: max(master_healing_lost_writes and on (instance) holdfast:reference_master) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Healing has recovered a service from a backup, without its later writes.
+          runbook: docs/operate/alerts.md#holdfasthealinglostwrites
+
       - alert: HoldfastHostsNotScraped
         expr: |
           label_replace(

@@ -202,6 +202,41 @@ tests:
         eval_time: 50m
         exp_samples: []
 
+  - name: healing alerts follow the leader, and a pause or a short refusal raises none
+    interval: 1m
+    input_series:
+      - *term
+      - *elected
+      - {series: 'master_healing_paused{instance="m4"}', values: 1+0x5 0+0x45}
+      - {series: 'master_healing_refused{instance="m4"}', values: 0+0x7 1+0x14 0+0x30}
+      - {series: 'master_healing_failed{instance="m4"}', values: 0+0x22 1+0x9 0+0x20}
+      - {series: 'master_healing_lost_writes{instance="m4"}', values: 0+0x32 1+0x9 0+0x10}
+      - {series: 'master_healing_refused{instance="m2"}', values: 1+0x50}
+      - {series: 'master_healing_failed{instance="m2"}', values: 1+0x50}
+      - {series: 'master_healing_lost_writes{instance="m2"}', values: 1+0x50}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="HoldfastHealingRefused"}', value: 1}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastHealingFailed"}', value: 1}
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="HoldfastHealingLostWrites"}', value: 1}
+      - expr: *firing
+        eval_time: 50m
+        exp_samples: []
+
   - name: alerts name their service, and a hidden service raises one without a name
     interval: 1m
     input_series:

@@ -130,6 +130,9 @@ enum Command {
     /// Check masters, disks, clocks and agents, and suggest fixes
     #[command(after_help = "Example: holdfast doctor")]
     Doctor,
+    /// Cycle a lost machine's power, and start its instances elsewhere
+    #[command(after_help = "Example: holdfast heal --cycle /etc/holdfast/power-cycle --dry-run")]
+    Heal(commands::heal::Heal),
     /// Deploy, inspect, restore and recover services; read their logs
     Service {
         #[command(subcommand)]
@@ -422,6 +425,7 @@ async fn dispatch(
             commands::drill::run(client, output, principal, command).await
         }
         Command::Doctor => doctor::run(client, output).await,
+        Command::Heal(heal) => Box::pin(heal.run(client, output)).await,
         Command::Principal { command } => principal::run(client, output, command, matches).await,
         Command::Team { command } => team::run(client, output, command).await,
         Command::Secret { command } => secret::run(client, output, command).await,

@@ -189,6 +189,11 @@ def administration(agent):
     call("get_drill")
     change("record_drill", {"id": 2, "outcome": "skipped", "reason": "degraded"})
     change("set_drill_schedule", {"interval_seconds": 604800})
+    change("pause_healing", {"seconds": 60})
+    change("pause_healing", {"seconds": 0})
+    heal = {"run": 1, "after_seconds": 600, "cycle_timeout_seconds": 120}
+    assert change("heal", heal)["step"] == "idle"
+    assert change("heal", {**heal, "test": agent})["step"] == "refused"
     change("post_acls", None)
     rule = {"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}
     change("set_acls", {"permissive": True, "manage_acls": [rule]})

@@ -179,6 +179,9 @@ impl FaultProfile {
     /// Derives the profile from `seed`.
     pub(crate) fn from_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x000c_11ba_7e00);
+        if seed >= routine::FIRST_HEALING_SEED {
+            return Self::for_healing(&mut random, seed);
+        }
         if seed >= routine::FIRST_ABSENCE_SEED {
             return Self::for_absences(&mut random, seed);
         }
@@ -339,6 +342,7 @@ impl FaultProfile {
                 has_stops: seed >= routine::FIRST_STOP_SEED && !has_losses,
                 has_losses,
                 has_absences: false,
+                has_healer: false,
                 database: None,
             }),
         }
@@ -364,6 +368,19 @@ impl FaultProfile {
         // The scenario must know since when an agent has been away, so it causes all their faults.
         let faults = vec![Fault::MasterKilled, Fault::MasterPowerCut];
         Self { faults, is_low_on_disk: false, ..profile }
+    }
+
+    /// The timers add faults of their own, so random ones are rare.
+    fn for_healing(random: &mut StdRng, seed: u64) -> Self {
+        let mut profile = Self::for_absences(random, seed);
+        let parameters = profile.routine.as_mut().unwrap();
+        (parameters.has_absences, parameters.has_healer) = (false, true);
+        parameters.has_backups = true;
+        if random.random_ratio(1, 4) {
+            (parameters.members, profile.size.agents) = (3, 4);
+            parameters.database = Some(random.random());
+        }
+        Self { fault_interval_ms: 1_000..14_000, ..profile }
     }
 
     /// Gives three seeds in eight a network fault that needs a setup of its own.

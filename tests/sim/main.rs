@@ -9,7 +9,7 @@
 //! 500,000 on run the liveness mode, in which the faults of a minority of the masters last. From
 //! 1,000,000 on they run the scenario of routine operations, with backups from 2,000,000 on,
 //! with lost machines and disks from 4,000,000 on, with a replicated database from 5,000,000 on,
-//! and with machines that return from 6,000,000 on.
+//! with machines that return from 6,000,000 on, and with `holdfast heal` from 7,000,000 on.
 //! Seeds from 300,000 on run a service on declared volumes, and those from 400,000 to 499,999 roll
 //! all masters back.
 //!
@@ -113,6 +113,14 @@ fn absences() {
     seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_ABSENCES);
 }
 
+/// Runs a few seeds in which healing cures a machine, rescues instances, and stops.
+#[test]
+fn healing() {
+    let runs = seeds::run([1, 2, 3].map(|it| routine::FIRST_HEALING_SEED + it), 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_HEALING);
+}
+
 /// Runs a few seeds of the liveness mode, in which leaders give way for each kind of stall.
 #[test]
 fn liveness() {
@@ -163,6 +171,7 @@ fn same_seed_same_trace() {
         routine::FIRST_LOSS_SEED,
         routine::FIRST_DATABASE_SEED,
         routine::FIRST_ABSENCE_SEED,
+        routine::FIRST_HEALING_SEED,
     ];
     for seed in (first..first + env_number("SIM_SEEDS", 1)).chain(scenarios) {
         let result = seeds::run([seed, seed], 2);

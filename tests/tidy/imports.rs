@@ -20,7 +20,7 @@ const LAYERS: [(&str, &str); 17] = [
     (
         "master/src/api",
         "dns request render app write join drills scheduler unversioned extension moves advice \
-         services repeat diagnostics operator search grpc zk server",
+         healing services repeat diagnostics operator search grpc zk server",
     ),
     ("master/replica/src", "history machine leader"),
     ("master/replica/src/leader", "runtime handle"),

@@ -137,7 +137,7 @@ class Deployment:
 
     def require_health(self) -> None:
         report = run(None, "holdfast doctor 2>&1 || true")
-        if f"all is well (masters: 3, agents: {len(self.agents)})" in report:
+        if f"all is well (masters: {len(self.masters)}, agents: {len(self.agents)})" in report:
             return
         # On a busy machine, a loop device is slow even in memory.
         faults = re.findall(r"^(?:error|warn\w*): +(.*)", report, re.MULTILINE)
@@ -173,6 +173,8 @@ class Deployment:
 
     def deploy(self, init_flags: str = "") -> None:
         script = "".join(blocks("operate/deploy.md#Start the cluster"))
+        for listed, wanted in (FIRST_MASTERS, self.masters), (FIRST_AGENTS, self.agents):
+            script = script.replace(",".join(listed), ",".join(wanted))
         # With the default timeout, a busy machine causes unplanned elections, and thus an alert.
         added = "--master-flag root-submissions=false --master-flag election-timeout=2secs"
         script = script.replace("init ", f"init {added} {init_flags} ", 1)

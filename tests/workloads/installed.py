@@ -35,7 +35,8 @@ def prepare() -> None:
     Path("bin").mkdir()
     Path("bin/ssh").write_text(SSH)
     Path("bin/scp").write_text('#!/bin/sh\nexec /usr/bin/scp -O -S /usr/local/bin/ssh "$@"\n')
-    shutil.copy(ROOT / "packaging/holdfast-volume-backup", "bin")
+    for script in "holdfast-power-ipmi", "holdfast-volume-backup":
+        shutil.copy(ROOT / "packaging" / script, "bin")
     hosts.shell("""
         ln holdfast bin; cp "$(command -v restic)" bin; chmod 755 bin/*
         mount --bind bin /usr/local/bin

@@ -41,10 +41,11 @@ class Postgres:
     def locate(self) -> None:
         self.host, self.port = holdfast("task exec postgres-0 -- printenv PGHOST PGPORT").split()
 
-    def sql(self, text: str) -> str:
+    def sql(self, text: str, timeout: float | None = None) -> str:
         """Needs no master."""
         words = "psql", "-XAt", "-h", self.host, "-p", self.port, "-U", "postgres", "-c", text
-        return str(output(*words, env=os.environ | {"PGPASSWORD": PASSWORD})).strip()
+        environment = os.environ | {"PGPASSWORD": PASSWORD}
+        return str(output(*words, env=environment, timeout=timeout)).strip()
 
     def write(self) -> None:
         self.rows += 1
@@ -119,6 +120,8 @@ def findings() -> list[dict[str, Any]]:
 class SharedHost(Deployment):
     """Both agents have a data disk at `disk`. The first has all owners, and the second has room."""
 
+    timeout = TIMEOUT
+
     def __init__(self, disk: str) -> None:
         super().__init__()
         self.disk, (self.host, self.spare) = disk, FIRST_AGENTS
@@ -139,10 +142,11 @@ class SharedHost(Deployment):
         Path("/run/hosts", host, "etc/holdfast/disks.json").write_text(json.dumps([disk]))
 
     def start(self) -> None:
-        self.deploy(f"--master-flag agent-ping-timeout={TIMEOUT // 5}secs")
+        self.deploy(f"--master-flag agent-ping-timeout={self.timeout // 5}secs")
         self.agent_id = next(it["id"] for it in query("agent list") if it["hostname"] == self.host)
         # Unlike a constraint, this leaves the owners free to move later.
-        holdfast(f"agent deactivate {self.spare} --wait")
+        for other in self.agents[1:]:
+            holdfast(f"agent deactivate {other} --wait")
         holdfast("secret set backup-key --role db --from-file -", input="password of the backups")
         self.postgres = Postgres(blocks("backups/backups.md#Setting up")[1] + "  max_pause: 60s\n")
         self.ledger = Ledger(self.masters, *[f"--disk={self.disk}"] * (self.disk == PATH_DISK))
@@ -151,7 +155,8 @@ class SharedHost(Deployment):
         roles = Path(f"/run/hosts/{self.host}{self.disk}/volumes/roles")
         stored = {it.name for it in roles.glob("*/*")}
         require(stored == {it.volume for it in self.owners}, f"the data disk has {stored}")
-        holdfast(f"agent reactivate {self.spare} --wait")
+        for other in self.agents[1:]:
+            holdfast(f"agent reactivate {other} --wait")
         until(lambda: holdfast("backup create postgres-0 --wait"))
         self.check_owners()
 
@@ -160,19 +165,19 @@ class SharedHost(Deployment):
             owner.check()
         until(self.require_health)
 
-    def power_off(self) -> None:
+    def power_off(self, host: str = FIRST_AGENTS[0]) -> None:
         """Ends the host's processes without a word to its peers. Its disks keep unsynced writes."""
-        hosts.unplug(self.host)
-        agent = self.units[self.host, "holdfast-agent"]
+        hosts.unplug(host)
+        agent = self.units[host, "holdfast-agent"]
         agent.kill()
         agent.wait()
-        hosts.crash([self.host])
-        hosts.POWER_CUTS[self.host] += 1
-        until(lambda: [output("rmdir", str(it)) for it in hosts.cgroups(self.host)])
+        hosts.crash([host])
+        hosts.POWER_CUTS[host] += 1
+        until(lambda: [output("rmdir", str(it)) for it in hosts.cgroups(host)])
 
-    def power_on(self) -> None:
-        hosts.plug(self.host)
-        self.run_on(self.host, "systemctl start holdfast-agent")
+    def power_on(self, host: str = FIRST_AGENTS[0]) -> None:
+        hosts.plug(host)
+        self.run_on(host, "systemctl start holdfast-agent")
 
     def erase_system_disk(self) -> None:
         """Deletes all of Holdfast's files on the host that are not on the data disk."""

@@ -50,6 +50,8 @@ pub enum Rights {
         /// The Unix users as which it may run tasks.
         users: BTreeSet<String>,
     },
+    /// Runs `holdfast heal`. Agents never get this variant.
+    Healer,
 }
 
 impl Rights {
@@ -58,7 +60,7 @@ impl Rights {
     pub const fn role(&self) -> Option<&Role> {
         match self {
             Self::Team(role) | Self::ReadOnly(role) | Self::Drill(role) => Some(role),
-            Self::Admin | Self::Deleted | Self::Framework { .. } => None,
+            Self::Admin | Self::Deleted | Self::Framework { .. } | Self::Healer => None,
         }
     }
 }
@@ -71,6 +73,7 @@ impl fmt::Display for Rights {
             Self::ReadOnly(role) => write!(f, "for role {role}, read-only"),
             Self::Deleted => f.write_str("without rights"),
             Self::Drill(_) => f.write_str("for live drills"),
+            Self::Healer => f.write_str("for healing"),
             Self::Framework { roles, users } => {
                 let roles = Vec::from_iter(roles.iter().map(Role::as_str)).join(",");
                 let users = Vec::from_iter(users.iter().cloned()).join(",");
@@ -173,14 +176,18 @@ impl Accounts {
             && !matches!(account.rights, Rights::Admin | Rights::Framework { .. })
     }
 
-    /// Returns the copy for agents. Drills and frameworks need no rights there, and older agents
-    /// could not decode them. The digest stays, so that an agent can report a lost revocation.
+    /// Returns the copy for agents. Drills, healers and frameworks need no rights there, and older
+    /// agents could not decode them. The digest stays, so that an agent can report a lost
+    /// revocation.
     #[must_use]
     pub fn for_agents(&self) -> Self {
         let mut copy = self.clone();
         for account in copy.by_name.values_mut() {
             account.file_secret = None;
-            if matches!(account.rights, Rights::Drill(_) | Rights::Framework { .. }) {
+            if matches!(
+                account.rights,
+                Rights::Drill(_) | Rights::Framework { .. } | Rights::Healer
+            ) {
                 account.rights = Rights::Deleted;
             }
         }

@@ -132,6 +132,14 @@ pub enum Kind {
     Alarm,
     /// The leader deletes nothing, because an agent was ahead of it during an unfinished upgrade.
     DeletionsPaused,
+    /// `holdfast heal` leaves a step to an operator.
+    HealingRefused,
+    /// A step of `holdfast heal` has failed.
+    HealingFailed,
+    /// `holdfast heal` has recovered an instance from a backup.
+    HealingLostWrites,
+    /// An operator has paused `holdfast heal`.
+    HealingPaused,
     /// The trash keeps an old copy of a volume, because the current one cannot be used.
     OldCopyKept,
     /// A machine has less CPU, memory or disk than is reserved or in use.

@@ -92,6 +92,9 @@ versioned! {
         /// Whether an agent was ahead during an unfinished upgrade, so this leader deletes nothing.
         #[serde(default)]
         pub deletions_paused: bool,
+        /// The pause, refusal and losses of `holdfast heal`. Empty for a team.
+        #[serde(default)]
+        pub healing: crate::HealingReport,
         /// The gone agents with volumes that have called this master in the last ten minutes.
         #[serde(default)]
         pub returned_agents: Vec<Remedy>,

@@ -170,6 +170,9 @@ versioned! {
         /// Whether it may only run live drills. Its `access` is then `team`.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub drill: bool,
+        /// Whether it may only run `holdfast heal`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub heal: bool,
         /// The rights of a framework's principal. Its `access` is then `acls`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub framework: Option<FrameworkRights>,
@@ -196,6 +199,9 @@ versioned! {
         /// Whether it may only run live drills.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub drill: bool,
+        /// Whether it may only run `holdfast heal`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub heal: bool,
     }
 }
 

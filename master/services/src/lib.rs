@@ -22,6 +22,7 @@
 //! - `decision.rs`: whether an instance runs, starts, stops or waits
 //! - `reason.rs`, `diagnosis.rs`: why it waits, as data and as a sentence
 //! - `advice/`: what an operator can do about it
+//! - `healing.rs`: the steps that need no operator
 //! - `agenda.rs`: the services and instances that need a pass
 //! - `room.rs`: whether updates and resizes fit their agents
 //! - `order.rs`: the order of starts and stops
@@ -54,6 +55,7 @@ pub mod events;
     reason = "parses decimal numbers and a YAML library's events, before anything is replicated"
 )]
 pub mod file;
+pub mod healing;
 pub mod instance;
 mod layout;
 mod members;

@@ -12,6 +12,7 @@
 //! - `services/`: the endpoints of services and drains
 //! - `moves.rs`: moves of volumes and of the instances of services
 //! - `advice/`: the steps against faults of instances and their copies
+//! - `healing/`: the steps of `holdfast heal`
 //! - `repeat.rs`: the first result of a call that is repeated with its key
 //! - `diagnostics/`: faults and their remedies, for `holdfast doctor`
 //! - `join/`: join tokens, and the certificates of joined agents
@@ -36,6 +37,7 @@ pub(crate) mod dns;
 mod drills;
 mod extension;
 pub mod grpc;
+mod healing;
 mod join;
 mod moves;
 mod operator;
@@ -272,6 +274,8 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::GetAgent => agents::agent(app, request, request.consistency()?, id).await,
         Route::ReconcileAgent => reconcile::call(app, request, id).await,
         Route::AdoptAgent => agent_commands::adopt(app, request, id).await,
+        Route::Heal => Box::pin(healing::step(app, request)).await,
+        Route::PauseHealing => Box::pin(healing::pause(app, request)).await,
         Route::SetAgentPrincipal => agent_commands::set_principal(app, request, id).await,
         Route::KillTask => extension::tasks::kill(app, request).await,
         Route::ListTokens => {

@@ -1,10 +1,11 @@
-//! The members, elections and drills of the cluster. Every master exports them from its own state,
-//! so that their alerts do not depend on a leader.
+//! The members, elections, drills and healing of the cluster. Every master exports them from its
+//! own state, so that their alerts do not depend on a leader.
 
 use resources::types::time::Timestamp;
 
 use super::{Sample, flag};
 use crate::state::State;
+use crate::state::command::healing::VerdictKind;
 use crate::state::command::level;
 use crate::state::operations::OperationState;
 
@@ -34,7 +35,21 @@ pub(crate) fn samples(
         samples.push(Sample::counter("master_unplanned_elections_total", help, unplanned));
         samples.extend(drills(state));
     }
+    samples.extend(healing(state));
     samples
+}
+
+fn healing(state: &State) -> [Sample; 4] {
+    let (record, has) = (state.healing(), |kind| state.healing_verdict(kind).is_some());
+    let is_paused = crate::diagnostics::wall_time() < record.paused_until;
+    let has_lost = !record.losses.is_empty();
+    [
+        ("master_healing_refused", "Whether healing is refused.", has(VerdictKind::Refused)),
+        ("master_healing_failed", "Whether healing has failed.", has(VerdictKind::Failed)),
+        ("master_healing_lost_writes", "Whether healing has given up writes.", has_lost),
+        ("master_healing_paused", "Whether healing is paused.", is_paused),
+    ]
+    .map(|(name, help, value)| Sample::gauge(name, help, flag(value)))
 }
 
 fn drills(state: &State) -> Vec<Sample> {

@@ -262,7 +262,19 @@ impl State {
             CommandKind::AnnounceLeader { master_id, advertise, term } => {
                 Ok(self.announce_leader(now, *master_id, advertise, *term))
             }
-            CommandKind::RegisterAgent(registration) => self.check_and_register(now, registration),
+            CommandKind::RegisterAgent(registration) => {
+                let restarted = self.restarted_agent(registration);
+                self.check_and_register(now, registration).inspect(|_| self.note_restart(restarted))
+            }
+            CommandKind::Heal(step) => {
+                // The record and the rescue change together, or not at all.
+                let healing = self.healing_after(now, step)?;
+                let rescue =
+                    step.rescue().map(|it| Command { kind: it.clone(), ..command.clone() });
+                let outcome = rescue.map(|it| self.dispatch(now, &it)).transpose()?;
+                self.cluster.healing = healing.into();
+                Ok(outcome.unwrap_or((Response::Done, Vec::new())))
+            }
             CommandKind::Operate { agent_id, operation_id, operation } => {
                 let principal = command.principal.as_ref();
                 self.operate(now, principal, agent_id, operation_id, operation)

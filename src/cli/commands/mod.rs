@@ -16,6 +16,7 @@ pub(super) mod drill;
 pub(super) mod events;
 pub(super) mod explain;
 pub(super) mod framework;
+pub(super) mod heal;
 pub(super) mod help;
 pub(super) mod import;
 pub(super) mod init;

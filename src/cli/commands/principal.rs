@@ -41,7 +41,8 @@ pub(crate) enum Command {
         #[arg(value_parser = name)]
         name: String,
         /// The roles whose services, volumes, secrets and backups it manages, never as root
-        #[arg(long, value_name = "ROLE,...", required_unless_present_any = ["admin", "drill"])]
+        #[arg(long, value_name = "ROLE,...")]
+        #[arg(required_unless_present_any = ["admin", "drill", "heal"])]
         role: Option<String>,
         /// Confine the role's team to this Unix user, and to those that it has; may be repeated
         #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -55,6 +56,10 @@ pub(crate) enum Command {
         /// Let it only run `holdfast drill live`
         #[arg(long, conflicts_with_all = ["role", "user", "read_only", "admin"])]
         drill: bool,
+        /// Let it only run `holdfast heal`
+        #[arg(long, conflicts_with_all = ["role", "user", "read_only", "admin", "drill"])]
+        #[arg(conflicts_with = "framework")]
+        heal: bool,
         /// Let it only run a framework, in the roles of --role and as the users of --user
         #[arg(long, requires = "user", conflicts_with_all = ["read_only", "admin", "drill"])]
         framework: bool,
@@ -131,10 +136,17 @@ pub(crate) async fn run(
             let line = format!("principal {name} updated");
             return print_result(output, &json!({"name": name}), &line);
         }
-        Command::Create { name, role, user, read_only, admin, drill, file, .. } => {
+        Command::Create { name, role, user, read_only, admin, drill, heal, file, .. } => {
             let draft = file.as_deref().map(prepare_file).transpose()?;
-            let body =
-                build!(CreatePrincipal { name, role, read_only, admin, drill, secret_sha256 });
+            let body = build!(CreatePrincipal {
+                name,
+                role,
+                read_only,
+                admin,
+                drill,
+                heal,
+                secret_sha256
+            });
             if !user.is_empty() {
                 add_users(client, &body, user).await?;
             }
@@ -282,7 +294,13 @@ fn list(principals: &[PrincipalStatus]) -> Listing {
             let access = format!("framework as {}", own.users.join(","));
             return row![it.name, access, own.roles.join(","), it.state, updated, ""];
         }
-        let access = if it.drill { "drill" } else { it.access.as_str() };
+        let access = if it.drill {
+            "drill"
+        } else if it.heal {
+            "heal"
+        } else {
+            it.access.as_str()
+        };
         row![it.name, access, cell(&it.role), it.state, updated, it.services.join(",")]
     });
     Listing::new("NAME, ACCESS, ROLE, STATE, UPDATED, SERVICES", rows, json!(principals))

@@ -75,6 +75,9 @@ pub(crate) const REQUIRED_OF_ABSENCES: [&str; 15] = [
     "steps keep_recovered",
 ];
 
+/// The same for the seeds of healing that run by default.
+pub(crate) const REQUIRED_OF_HEALING: [&str; 1] = ["cured machines"];
+
 #[derive(Debug)]
 pub(crate) struct Coverage {
     members: u64,

@@ -8,6 +8,7 @@
 //! - `losses.rs`: the variant in which machines and disks are lost
 //! - `database/`: the variant with a replicated database, which has checks of its own
 //! - `absences/`: the variant in which machines return with their disks
+//! - `healing/`: the variant in which `holdfast heal` is the only operator
 //! - `survey.rs`, `advice.rs`: the operator runs `doctor`, and takes advised steps
 //! - `consent.rs`: checks those steps
 //! - `repositories.rs`: checks the snapshots and switches of jobs
@@ -24,6 +25,7 @@ mod consent;
 mod copies;
 pub(crate) mod coverage;
 pub(crate) mod database;
+mod healing;
 mod jobs;
 pub(crate) mod losses;
 pub(crate) mod operator;
@@ -41,6 +43,7 @@ use self::budget::Budget;
 use self::copies::Copies;
 use self::coverage::Coverage;
 use self::database::Database;
+use self::healing::incident::Incident;
 use self::repositories::Repositories;
 use crate::checks::Violation;
 use crate::checks::moves::Directory;
@@ -61,6 +64,8 @@ pub(crate) const FIRST_LOSS_SEED: u64 = 4_000_000;
 pub(crate) const FIRST_DATABASE_SEED: u64 = 5_000_000;
 /// From this seed on, machines are absent, and return with their disks.
 pub(crate) const FIRST_ABSENCE_SEED: u64 = 6_000_000;
+/// From this seed on, timers of `holdfast heal` deal with an absent machine.
+pub(crate) const FIRST_HEALING_SEED: u64 = 7_000_000;
 const SERVICE: &str = "db";
 
 /// The parameters that a seed selects.
@@ -74,6 +79,7 @@ pub(crate) struct Parameters {
     pub(crate) has_stops: bool,
     pub(crate) has_losses: bool,
     pub(crate) has_absences: bool,
+    pub(crate) has_healer: bool,
     /// The seed of the replicated database, if there is one.
     pub(crate) database: Option<u64>,
 }
@@ -83,11 +89,16 @@ pub(crate) struct Parameters {
 pub(crate) enum Hardware {
     Breaks,
     Returns,
+    /// It returns, but takes a while to start its agent.
+    Boots,
     /// It restarts with its checkpoint, but without its volumes.
     LosesDisk,
     /// Its agent stays down, and its tasks run on.
     LosesAgent,
     RegainsAgent,
+    /// It reaches no master, even after a reboot.
+    LosesNetwork,
+    RegainsNetwork,
 }
 
 /// The observations of the scenario.
@@ -106,6 +117,9 @@ pub(crate) struct Routine {
     pub(crate) hosts: BTreeMap<u64, Host>,
     /// The machines that have mounted their disk late.
     pub(crate) late_mounts: BTreeSet<u64>,
+    /// The time of one more random fault.
+    pub(crate) fault_at: Option<Duration>,
+    incident: Option<Incident>,
     repositories: Repositories,
     listed: Vec<consent::Listed>,
     checked: LogIndex,
@@ -124,6 +138,8 @@ impl Routine {
             lost_machine: None,
             hosts: BTreeMap::new(),
             late_mounts: BTreeSet::new(),
+            fault_at: None,
+            incident: None,
             repositories: Repositories::default(),
             listed: Vec::new(),
             checked: LogIndex(0),
@@ -140,6 +156,7 @@ impl Routine {
             running.master.node().read_at(|applied, replica| {
                 if applied > self.checked {
                     self.checked = applied;
+                    self.incident.iter_mut().try_for_each(|it| it.check(replica.state(), now))?;
                     if let Some(database) = &mut self.database {
                         database.record_state(replica.state());
                         return Ok(());

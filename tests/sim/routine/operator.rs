@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::absences::Absences;
 use super::database::operator::Administrator;
+use super::healing::Healing;
 use super::losses::{Losses, Repair};
 use super::{Parameters, Routine, SERVICE};
 use crate::checks::Violation;
@@ -94,6 +95,9 @@ impl RoutineOperator {
         }
         if self.parameters.has_backups {
             self.enable_backups().await;
+        }
+        if self.parameters.has_healer {
+            return Ok(Box::pin(Healing::run(&mut self)).await?);
         }
         if self.parameters.has_absences {
             return Ok(Box::pin(Absences::run(&mut self)).await?);

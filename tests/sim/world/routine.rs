@@ -11,6 +11,7 @@ use raft::adapter::runtime::SeedGuard;
 use rand::RngExt as _;
 use resources::types::id::MasterId;
 
+use super::faults::Direction;
 use super::{SETTLE_TIMEOUT, World};
 use crate::checks::{InvariantChecker, Violation};
 use crate::nodes::{agent, master};
@@ -34,6 +35,7 @@ impl World {
             if let Some(backup) = backup {
                 self.restore_masters(&backup);
             }
+            self.inject_requested_fault();
             self.lose_machine();
             self.change_hardware();
             self.recover(self.elapsed());
@@ -42,6 +44,14 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    fn inject_requested_fault(&mut self) {
+        let is_due = |at: &mut Duration| *at <= self.elapsed();
+        let due = self.observations.lock().routine.as_mut().unwrap().fault_at.take_if(is_due);
+        if due.is_some() {
+            self.inject_fault();
+        }
     }
 
     fn lose_machine(&mut self) {
@@ -61,13 +71,14 @@ impl World {
         for (id, event) in events {
             let name = agent::name(id);
             self.trace_event(&format!("{name} {event:?}"));
-            // This takes the place of any other outage, in which tasks may still run.
-            self.down.remove(&name);
-            self.retired.remove(&name);
-            if matches!(event, Hardware::LosesAgent | Hardware::RegainsAgent) {
-                self.kill(&name, self.elapsed());
-            } else {
-                self.power_off(&name, self.elapsed());
+            match event {
+                Hardware::LosesNetwork => {
+                    let masters = Vec::from_iter(self.masters.keys().map(|id| master::name(*id)));
+                    self.partition(&name, &masters, Direction::Both, Duration::MAX);
+                }
+                // The scenario of healing has no other partitions.
+                Hardware::RegainsNetwork => self.heal_partitions(Duration::MAX),
+                _ => self.stop_agent(&name, event),
             }
             let mut observations = self.observations.lock();
             let routine = observations.routine.as_mut().unwrap();
@@ -84,7 +95,8 @@ impl World {
                     self.retired.insert(name);
                     routine.coverage.count("silent agents");
                 }
-                Hardware::Returns | Hardware::RegainsAgent => {
+                Hardware::LosesNetwork | Hardware::RegainsNetwork => {}
+                Hardware::Returns | Hardware::Boots | Hardware::RegainsAgent => {
                     routine.copies.broken.remove(&id);
                     routine.coverage.count("repaired machines");
                 }
@@ -95,6 +107,20 @@ impl World {
                     routine.coverage.count("lost disks");
                 }
             }
+        }
+    }
+
+    fn stop_agent(&mut self, name: &str, event: Hardware) {
+        // This takes the place of any other outage, in which tasks may still run.
+        self.down.remove(name);
+        self.retired.remove(name);
+        match event {
+            Hardware::LosesAgent | Hardware::RegainsAgent => self.kill(name, self.elapsed()),
+            Hardware::Boots => {
+                let until = self.elapsed() + self.random_duration(0..1_500);
+                self.power_off(name, until);
+            }
+            _ => self.power_off(name, self.elapsed()),
         }
     }
 

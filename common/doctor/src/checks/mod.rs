@@ -10,6 +10,7 @@
 //! - `alarms.rs`: the masters' alarms, unfinished restores, and masters that went back in time
 //! - `drills.rs`: failed and overdue drills
 //! - `absences.rs`: agents that do not serve
+//! - `healing.rs`: the refusals, failures and losses of `holdfast heal`
 //! - `agents.rs`: agents, their disks and their drains
 //! - `hardware.rs`: machines that have less than is reserved
 //! - `returns.rs`: gone agents that have started again
@@ -28,6 +29,7 @@ mod drills;
 mod fitness;
 pub(crate) mod frameworks;
 mod hardware;
+mod healing;
 mod masters;
 mod progress;
 mod returns;
@@ -58,6 +60,7 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(settings::all(survey));
     findings.extend(drills::all(survey));
     findings.extend(absences::all(survey, now));
+    findings.extend(healing::all(survey, now));
     findings.extend(agents::all(survey));
     findings.extend(survey.diagnostics.shortfalls.iter().map(hardware::shortfall));
     findings.extend(survey.diagnostics.returned_agents.iter().map(returns::finding));

@@ -1,12 +1,14 @@
 //! Agents, their reconciliation with the masters' state, and their tasks.
 //!
 //! - `absence.rs`: the reason that an agent does not serve
+//! - `healing.rs`: the calls of `holdfast heal`
 //! - `restore.rs`: what waits after a restore of the masters
 //! - `tokens.rs`: join tokens
 //! - `with_absence.rs`: the key `absence` of agents and volumes
 //! - `with_attributes.rs`: the key `attributes` of agents
 
 mod absence;
+mod healing;
 mod restore;
 mod tokens;
 mod with_absence;
@@ -16,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use self::absence::*;
+pub use self::healing::*;
 pub use self::restore::*;
 pub use self::tokens::*;
 pub use self::with_absence::*;

@@ -153,6 +153,13 @@ routes! {
         /// Take back an agent that was marked gone
         AdoptAgent: POST "/api/v1/agents/{agent_id}/adopt", ReadWrite, Leader,
             adopt_agent(id: &str) -> Empty | DryRun;
+        /// Take the next step of healing a lost machine
+        Heal: POST "/api/v1/heal", ReadWrite, Leader,
+            heal(body: HealRequest) -> HealStatus | HealStatus
+            .describe("Keys are ignored. No step is taken twice.");
+        /// Pause or resume healing
+        PauseHealing: POST "/api/v1/heal/pause", ReadWrite, Leader,
+            pause_healing(body: HealPause) -> Empty | DryRun;
         /// Kill a task
         KillTask: POST "/api/v1/tasks/kill", ReadWrite, Leader,
             kill_task(body: KillTask) -> Empty | DryRun.errors(&[404]);

@@ -237,3 +237,45 @@ fn a_step_waits_for_the_loss_and_states_its_cost() {
         assert_eq!((step.loses, step.loses_since.is_some()), (loss, loss == schema::Loss::Writes));
     }
 }
+
+#[test]
+fn racing_healers_get_one_cycle_and_one_rescue() {
+    use master_core::state::command::healing::HealCommand::{self, Claim, Finish, Rescue, Resume};
+    use master_core::state::command::service::{ServiceAction, ServiceCommand};
+
+    let mut world = database(5, &json!({}));
+    let (agent_id, instance, timeout) = (agent(1), "db-1".to_owned(), Duration::from_secs(60));
+    let claim = |run| Claim { agent_id: agent(1), run, timeout, is_test: false };
+    let command = Box::new(CommandKind::Service(Box::new(ServiceCommand {
+        name: "db".into(),
+        authorized_role: world.state.service("db").map(|it| it.definition.role.clone()),
+        action: ServiceAction::Replace { instance: instance.clone(), is_forced: true },
+        overrides_budget: false,
+    })));
+    let rescue = Rescue { agent_id, instance, loss: None, command };
+    let now = Moment { index: LogIndex(world.index + 2), clock: world.now, wall: world.now };
+    let accepts = |world: &mut World, step: HealCommand| {
+        let next = crate::advice::trial(&world.state, now, CommandKind::Heal(Box::new(step)));
+        next.map(|it| world.state = it).is_ok()
+    };
+    assert!(!accepts(&mut world, claim(1)), "the agent is present");
+    world.apply(CommandKind::MarkAway { agents: vec![(agent(1), world.now)], since: Vec::new() });
+    for (step, expected) in [
+        (claim(1), true),
+        (claim(2), false),
+        (Finish { run: 2, error: None }, true),
+        (rescue.clone(), false),
+        (Finish { run: 1, error: Some("no answer".into()) }, true),
+        (rescue.clone(), false),
+        (claim(2), false),
+        (Resume, true),
+        (claim(2), true),
+        (Finish { run: 2, error: None }, true),
+        (rescue.clone(), true),
+        (Resume, true),
+        (rescue, false),
+        (claim(3), false),
+    ] {
+        assert_eq!(accepts(&mut world, step.clone()), expected, "{step}");
+    }
+}

@@ -57,7 +57,7 @@ pub(crate) fn failed_disks(adviser: &Adviser<'_>) -> Vec<FailedDisk> {
     disks.collect()
 }
 
-pub(super) fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
+pub(crate) fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
     let Affected { service, index, reason } = instance;
     match reason {
         Reason::Job(job)

@@ -70,7 +70,8 @@ fn kept_copy(
                 "if that copy is lost for good, first give the old one more time with `holdfast \
                  volume destroy --grace 24h`; once the lost one is destroyed"
             };
-            let condition = view.absence(holder).is_none().then_some(condition);
+            let is_overdue = view.absence(holder).is_none() && !view.awaits(holder);
+            let condition = is_overdue.then_some(condition);
             (format!("is unavailable on {}", name(holder)), repair, condition)
         }
         SuccessorFault::Gone => (

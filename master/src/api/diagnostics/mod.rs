@@ -67,6 +67,8 @@ pub(crate) fn read(
     // A team would otherwise always be warned about the services of other teams.
     if viewer.is_confined() {
         (report.services_down, report.services_hidden) = (0, 0);
+    } else {
+        report.healing = crate::api::healing::report(view);
     }
     // A follower has no sessions, and would take every agent for lost.
     if is_leader(view) {

@@ -71,6 +71,7 @@ use super::agents::{Agent, AgentStatus};
 use super::cluster::drill_log::DrillLog;
 use super::cluster::drills::Drill;
 use super::cluster::elections::ElectionLog;
+use super::cluster::healing::Healing;
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
 use super::cluster::settings::Settings;
@@ -253,6 +254,8 @@ struct Head {
     declarations: u64,
     #[serde(default, skip_serializing_if = "DrillLog::is_empty")]
     drill_log: Arc<DrillLog>,
+    #[serde(default, skip_serializing_if = "Healing::is_empty")]
+    healing: Arc<Healing>,
     #[serde(default, skip_serializing_if = "ElectionLog::is_empty")]
     elections: Arc<ElectionLog>,
 }
@@ -375,6 +378,7 @@ fn head(state: &State) -> Head {
         member_changes_made: state.cluster.member_change_count,
         declarations: state.declarations,
         drill_log: Arc::clone(&state.cluster.drill_log),
+        healing: Arc::clone(&state.cluster.healing),
         elections: Arc::clone(&state.cluster.elections),
     }
 }

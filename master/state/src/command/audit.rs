@@ -117,6 +117,7 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::ChangeMembers(_)
             | Self::DrillLog(_)
+            | Self::Heal(_)
             | Self::Transact { .. }
             | Self::Declare { .. }
             | Self::Reconcile { .. }

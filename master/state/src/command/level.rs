@@ -147,3 +147,5 @@ pub const PLACEMENTS: u32 = SELF_MANAGEMENT;
 pub const IMPORTS: u32 = SELF_MANAGEMENT;
 /// An instance uses an existing volume that has its id.
 pub const BORROWED_VOLUMES: u32 = SELF_MANAGEMENT;
+/// The records and principals of `holdfast heal`.
+pub const HEALING: u32 = SELF_MANAGEMENT;

@@ -6,6 +6,7 @@
 //! - `service/`: commands on services
 //! - `moves.rs`: the commands of moves
 //! - `backup/`: the commands of backups, restores and recoveries of instances
+//! - `healing.rs`: the steps of `holdfast heal`
 //! - `restore.rs`: an operator's decisions after a restore
 //! - `response.rs`, `rejection/`: replicated results
 //! - `message/`: the codes that results and records hold, and their sentences
@@ -20,6 +21,7 @@ pub mod audit;
 pub mod backup;
 mod display;
 pub mod effect;
+pub mod healing;
 pub mod level;
 pub mod limits;
 pub mod message;
@@ -453,6 +455,8 @@ pub enum CommandKind {
         /// The reason. `Unplanned` withdraws an earlier plan.
         cause: ElectionCause,
     },
+    /// Record or take a step of healing.
+    Heal(Box<healing::HealCommand>),
 }
 
 impl CommandKind {
@@ -489,6 +493,7 @@ impl CommandKind {
             Self::Declare { declaration: it, .. } if !it.imports.is_empty() => level::IMPORTS,
             Self::Declare { .. } => level::DESIRED_STATE,
             Self::AdoptGone { .. } => level::ADOPTION,
+            Self::Heal(_) => level::HEALING,
             Self::Secret(_) => level::SECRETS,
             Self::Drill(_) => level::LIVE_DRILLS,
             Self::DrillLog(_) | Self::PlanElection { .. } => level::DRILL_RESULTS,
@@ -510,6 +515,7 @@ impl Rule {
             Self::Settings(_) => level::SELF_MANAGEMENT,
             Self::Principal(update) if update.is_for_frameworks() => level::SELF_MANAGEMENT,
             Self::Principal(update) if update.is_for_drills() => level::DRILL_PRINCIPALS,
+            Self::Principal(update) if update.is_for_healing() => level::HEALING,
             Self::Principal(update) if update.more_roles.is_empty() => level::PRINCIPALS,
             Self::Principal(_) | Self::Team(_) => level::TEAMS,
             Self::Acls(_) => level::SECURITY,

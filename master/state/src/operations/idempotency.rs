@@ -328,6 +328,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Purge { .. }
         | CommandKind::Drill(_)
         | CommandKind::DrillLog(_)
+        | CommandKind::Heal(_)
         | CommandKind::PlanElection { .. }
         | CommandKind::CancelPurge { .. }
         | CommandKind::Restore(_)

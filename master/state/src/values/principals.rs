@@ -55,6 +55,10 @@ impl PrincipalUpdate {
             )
     }
 
+    pub(crate) const fn is_for_healing(&self) -> bool {
+        matches!(self.action, PrincipalAction::Create(Rights::Healer, _))
+    }
+
     pub(crate) const fn is_for_drills(&self) -> bool {
         matches!(self.action, PrincipalAction::Create(Rights::Drill(_), _))
     }

@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::safety::{Outage, gives_up_copy};
+use super::safety::{Outage, gives_up_copy, steps_for_agents};
 use super::{Absences, Host};
 use crate::checks::Violation;
 use crate::checks::moves::machine_number;
@@ -159,7 +159,7 @@ impl Absences<'_> {
     /// Waits for the advice to go on without the machine, which must come, and mostly follows it.
     async fn await_rescue(&mut self) -> Result<(), Violation> {
         let mut findings = self.examine().await?;
-        while !findings.iter().flat_map(|it| it.steps.iter()).any(gives_up_copy) {
+        while !steps_for_agents(&findings).any(gives_up_copy) {
             self.operator.pause(700..1_500).await;
             findings = self.examine().await?;
         }

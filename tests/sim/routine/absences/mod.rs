@@ -14,8 +14,9 @@ use agent_protocol::message::AgentRecord;
 use doctor::Finding;
 use rand::RngExt as _;
 use serde_json::json;
+use tokio::time::Instant;
 
-use self::safety::Outage;
+use self::safety::{Outage, steps_for_agents};
 use super::operator::RoutineOperator;
 use crate::checks::Violation;
 use crate::checks::moves::Directory;
@@ -23,6 +24,8 @@ use crate::checks::moves::Directory;
 /// The declared volume. `Copies` tells volumes apart by the number, which no instance has.
 const VOLUME: &str = "files-9";
 const ROLE: &str = "declared";
+/// The time for which the masters' faults go on during a recovery.
+const FAULTY_RECOVERY_MAX: Duration = Duration::from_secs(6);
 
 /// The state in which an agent finds its machine.
 #[derive(Debug, Default)]
@@ -103,7 +106,7 @@ impl<'a> Absences<'a> {
     async fn examine(&mut self) -> Result<Vec<Finding>, Violation> {
         self.record_return().await;
         let findings = self.operator.run_doctor().await;
-        findings.iter().flat_map(|it| it.steps.iter()).try_for_each(|it| self.check_advice(it))?;
+        steps_for_agents(&findings).try_for_each(|it| self.check_advice(it))?;
         Ok(findings)
     }
 
@@ -121,7 +124,13 @@ impl<'a> Absences<'a> {
 
     /// Follows `doctor` until all is well.
     async fn converge(&mut self) -> Result<(), Violation> {
+        let started = Instant::now();
         loop {
+            // Some findings last for 10 s of cluster time. An idle leader does not log the time
+            // that often, so they never end while it is killed every few seconds.
+            if started.elapsed() > FAULTY_RECOVERY_MAX {
+                self.operator.end_faults();
+            }
             self.operator.pause(200..600).await;
             // A finished drain is no fault, so no advice ends it.
             let state = self.operator.leader_view().await.1.state;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use client::schema::{Action, Loss, Step};
+use doctor::{Finding, Kind};
 use master::state::reservations::safeguards::Safeguard;
 use tokio::time::Instant;
 
@@ -28,6 +29,11 @@ pub(super) enum Outage {
     Since(Instant),
     /// The operator has marked it gone.
     GivenUp,
+}
+
+/// Leaves out the advice for masters without a leader, which gives up their log and no volume.
+pub(super) fn steps_for_agents(findings: &[Finding]) -> impl Iterator<Item = &Step> {
+    findings.iter().filter(|it| it.kind != Kind::NoLeader).flat_map(|it| it.steps.iter())
 }
 
 /// Recognizes a rescue by its action too, so that a wrong label cannot hide it.

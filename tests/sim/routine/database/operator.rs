@@ -74,7 +74,7 @@ impl<'a> Administrator<'a> {
         Ok(())
     }
 
-    fn define(&mut self) {
+    pub(in crate::routine) fn define(&mut self) {
         let has_primary_check = self.database(|it| it.has_primary_check);
         let file = &mut self.operator.definition;
         file["ready"] = file.as_object_mut().unwrap().remove("health").unwrap();
@@ -90,7 +90,7 @@ impl<'a> Administrator<'a> {
     }
 
     /// Returns whether the database's voters are the service's instances, and all of them work.
-    fn is_whole(&self) -> bool {
+    pub(in crate::routine) fn is_whole(&self) -> bool {
         self.database(|it| {
             it.members.keys().copied().eq(0..self.size())
                 && it.voting().count() == it.members.len()

@@ -104,7 +104,8 @@ impl View {
     }
 
     /// Returns the wall time of the last contact, and for how long the agent has been expected.
-    fn silence(&self, agent: &Agent) -> (Timestamp, Duration) {
+    #[must_use]
+    pub fn silence(&self, agent: &Agent) -> (Timestamp, Duration) {
         if let Some(silence) = agent.absences.silence {
             return (silence.since, self.now.since(silence.awaited_from));
         }

@@ -36,7 +36,7 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
         build!(PrincipalStatus {
             name: name.to_string(),
             access: match account.map(|it| &it.rights) {
-                Some(Rights::Team(_) | Rights::Drill(_)) => PrincipalAccess::Team,
+                Some(Rights::Team(_) | Rights::Drill(_) | Rights::Healer) => PrincipalAccess::Team,
                 Some(Rights::ReadOnly(_)) => PrincipalAccess::ReadOnly,
                 _ if app.config.authorizer.may_replace(Some(name)) => PrincipalAccess::Admin,
                 _ => PrincipalAccess::Acls,
@@ -53,6 +53,7 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
             updated_at: account.map(|it| unversioned::seconds(it.updated_at)),
             services: view.state.services_of(name).map(|it| it.name().to_owned()).collect(),
             drill: account.is_some_and(|it| matches!(it.rights, Rights::Drill(_))),
+            heal: account.is_some_and(|it| it.rights == Rights::Healer),
             framework: account.and_then(|it| framework(&view.state, name, it)),
         })
     };
@@ -87,7 +88,7 @@ pub(super) fn check_authenticated(request: &ApiRequest) -> Result<(), ApiError> 
 
 pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     authorize(app, request)?;
-    let CreatePrincipal { name, role, read_only, admin, drill, secret_sha256, .. } =
+    let CreatePrincipal { name, role, read_only, admin, drill, heal, secret_sha256, .. } =
         body(request).await?;
     check_name(&name).map_err(|rule| ApiError::invalid("name", rule))?;
     let roles = role.iter().flat_map(|it| it.split(',')).map(rules::owner_role);
@@ -96,13 +97,15 @@ pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Respon
         return Err(ApiError::invalid("role", format!("expected at most {ROLES_MAX} roles")));
     }
     rules::check_allowed(app, &more_roles)?;
-    let rights = match (more_roles.pop_first(), read_only, admin, drill) {
-        (Some(role), false, false, false) => Rights::Team(role),
-        (Some(role), true, false, false) => Rights::ReadOnly(role),
-        (None, false, true, false) => Rights::Admin,
-        (None, false, false, true) => Rights::Drill(rules::owner_role(DRILL_ROLE)?),
+    let rights = match (more_roles.pop_first(), read_only, admin, drill, heal) {
+        (Some(role), false, false, false, false) => Rights::Team(role),
+        (Some(role), true, false, false, false) => Rights::ReadOnly(role),
+        (None, false, true, false, false) => Rights::Admin,
+        (None, false, false, true, false) => Rights::Drill(rules::owner_role(DRILL_ROLE)?),
+        (None, false, false, false, true) => Rights::Healer,
         _ => {
-            let text = "Expecting either 'admin', 'drill', or 'role' with or without 'read_only'";
+            let text = "Expecting either 'admin', 'drill', 'heal', or 'role' with or without \
+                        'read_only'";
             return Err(ApiError::bad_request(text));
         }
     };

@@ -154,6 +154,7 @@ pub enum Code {
     OrderOutdated(OperationId, Seq, String),
     UnknownTasks,
     RestoreUnfinished,
+    HealingOutdated,
     NoCopyInDoubt(Role, VolumeId),
     CopyUnreconciled,
     AgentAwaited,

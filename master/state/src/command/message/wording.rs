@@ -123,6 +123,7 @@ pub(super) fn sentence(code: &Code) -> String {
         OrderOutdated(id, seq, name) => format!("the order {id} #{seq} {name} may be outdated"),
         UnknownTasks => "it runs tasks that the restored masters do not know".into(),
         RestoreUnfinished => "the restore of the masters is not finished".into(),
+        HealingOutdated => "the step was already taken, or no longer applies".into(),
         NoCopyInDoubt(role, id) => format!("it has no copy of {role}/{id} that is in doubt"),
         CopyUnreconciled => "it has a copy of the volume; reconcile it first".into(),
         AgentAwaited => {
