@@ -33,8 +33,9 @@ def await_finding(kind: str, *words: str) -> None:
 
 
 def audited(words: str) -> int:
-    entries = map(str, until(lambda: query("audit list --limit 1000")))
-    return sum("healer" in it and words in it for it in entries)
+    entries = until(lambda: query("audit list --limit 1000"))
+    own = [it for it in entries if it.get("principal") == "healer"]
+    return sum(it["times"] for it in own if words in it["detail"])
 
 
 def refuse(flags: str, wanted: str, words: str) -> None:
