@@ -406,6 +406,7 @@ fn clients(
     let names = driller::NAMES.into_iter().take(size.drillers);
     let drillers =
         names.map(|it| Driller::new(it, random.random(), shared.clone(), masters.clone()).run());
+    let drillers = try_join_all(drillers);
     let admin = size.has_administrator.then(|| administrator::run(shared.clone(), masters.clone()));
     let borrower = size.has_borrower.then(|| borrower::run(random.random(), shared.clone()));
     let all = try_join5(
@@ -413,7 +414,7 @@ fn clients(
         schedulers,
         try_join_all(services.map(ServiceOperator::run)),
         mover,
-        try_join4(declarers, try_join_all(drillers), try_join_all(admin), try_join_all(borrower)),
+        try_join4(declarers, drillers, try_join_all(admin), try_join_all(borrower)),
     );
     sim.client(operator::MACHINE, async { all.await.map(drop) });
     let probe_context = shared.clone();
