@@ -76,7 +76,18 @@ pub(crate) const REQUIRED_OF_ABSENCES: [&str; 15] = [
 ];
 
 /// The same for the seeds of healing that run by default.
-pub(crate) const REQUIRED_OF_HEALING: [&str; 1] = ["cured machines"];
+pub(crate) const REQUIRED_OF_HEALING: [&str; 10] = [
+    "cured machines",
+    "rescues of Dead from Backup",
+    "rescues of Dead from Members",
+    "rescues of Partitioned from Backup",
+    "failed for Swapped",
+    "runs killed in a cycle",
+    "faults of a master in a cycle",
+    "faults of a master in a report",
+    "faults of a master in a rescue",
+    "second absences",
+];
 
 #[derive(Debug)]
 pub(crate) struct Coverage {

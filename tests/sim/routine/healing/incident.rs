@@ -230,6 +230,11 @@ impl Incident {
             _ if self.is_disturbed && self.verdict == HealStep::Failed => {
                 (HealStep::Failed, "a killed run or failed job".to_owned())
             }
+            _ if self.is_disturbed
+                && (controller, self.program) == (Controller::Swapped, Program::Started) =>
+            {
+                (HealStep::Refused, "a neighbor that was left off".to_owned())
+            }
             _ if cycled_at.is_none() || self.needs_rescue() => return None,
             _ if controller != Controller::Works => (HealStep::Failed, format!("{controller:?}")),
             Fault::Hung => return None,
