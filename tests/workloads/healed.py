@@ -152,13 +152,14 @@ class Healed(SharedHost):
         holdfast("context import heal.toml")
         self.write_controllers(self.controllers)
         for host in TIMERS:
-            run(None, f"scp -p heal.toml /etc/holdfast/power.conf root@{host}:/etc/holdfast/")
+            run(None, f"scp -p heal.toml root@{host}:/etc/holdfast/")
 
     @staticmethod
     def write_controllers(controllers: dict[str, Controller], options: str = "") -> None:
-        file = Path("/etc/holdfast/power.conf")
-        file.touch(0o600)
-        file.write_text("".join(it.line(host, options) for host, it in controllers.items()))
+        for root in "/", *(f"/run/hosts/{it}" for it in TIMERS):
+            file = Path(root, "etc/holdfast/power.conf")
+            file.touch(0o600)
+            file.write_text("".join(it.line(host, options) for host, it in controllers.items()))
 
     @contextmanager
     def timers(self, after: int) -> Iterator[None]:

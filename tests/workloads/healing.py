@@ -234,12 +234,18 @@ class Healing(Healed):
         refuse(program("hangs", "sleep 3600") + " --cycle-timeout 1s", "failed", "did not end")
         holdfast("heal --resume")
         self.require_cycled()
+        self.power_on()
+        self.check_all()
+
+    def swapped(self) -> None:
+        """The wrong machine restarts while the tasks still run, so nothing may start elsewhere."""
+        hosts.unplug(self.host)
         self.swap_controllers(self.host, LAST_AGENT)
         with self.timers(after=1):
             await_finding("healing_failed", "has restarted")
         self.require_cycled(LAST_AGENT)
         self.write_controllers(self.controllers)
-        self.power_on()
+        hosts.plug(self.host)
         self.check_all()
 
     def swap_controllers(self, one: str, other: str) -> None:
@@ -298,7 +304,7 @@ class Healing(Healed):
 
 def main(folder: str, *words: str) -> None:
     names = [it for it in words if it != "--one-master"]
-    known = "hung dead partition interruptions killed_cycle refusals test quorum restore"
+    known = "hung dead partition interruptions killed_cycle refusals swapped test quorum restore"
     require(set(names) <= set(known.split()), f"expected some of {known}, not {names}")
     enter(folder)
     it = Healing(masters=1 if "--one-master" in words else 3)
