@@ -131,6 +131,10 @@ class Healed(SharedHost):
         found = {host: it.take_requests() for host, it in self.controllers.items()}
         require(found == {it: ["off", "on"] * (it in cycled) for it in found}, found)
 
+    def deploy(self, init_flags: str = "") -> None:
+        # This timeout applies if most agents take over a ping timeout to find a new leader.
+        super().deploy(f"{init_flags} --master-flag agent-reregister-timeout=45secs")
+
     def start(self) -> None:
         super().start()
         text = (ROOT / "examples/etcd.yaml").read_text() + "user: nobody\n"
