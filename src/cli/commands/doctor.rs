@@ -236,7 +236,7 @@ mod tests {
             for flag in [false, true] {
                 let fields = json!({"type": tag, "agent": "c-S0", "role": "ads/dev", "id": id,
                     "volume": "it's $x", "service": "db", "instance": "db-0",
-                    "task": "db-0.1", "force": flag, "accept": flag});
+                    "task": "db-0.1", "machine": "web1", "force": flag, "accept": flag});
                 let action: schema::Action = serde_json::from_value(fields).unwrap();
                 assert_eq!(json!(action)["type"], tag);
                 all.push(action);

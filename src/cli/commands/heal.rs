@@ -35,7 +35,7 @@ pub(crate) struct Heal {
     #[arg(long, value_name = "DURATION", default_value = "10mins", value_parser = seconds)]
     after: u32,
     /// Program that cycles the host in its argument, and exits with 0 only if it saw it off
-    #[arg(long, value_name = "PROGRAM", value_parser = program)]
+    #[arg(long, value_name = "PROGRAM")]
     #[arg(required_unless_present_any = ["pause", "resume"])]
     cycle: Option<PathBuf>,
     /// Time after which that program is stopped, and has failed
@@ -44,7 +44,7 @@ pub(crate) struct Heal {
     /// Recover this service if its proven backup was at most this old; may be repeated
     #[arg(long, value_name = "SERVICE=AGE", value_parser = recovery)]
     recover: Vec<(String, u32)>,
-    /// Cycle this drained agent's machine, and check that no other agent restarts
+    /// Cycle this drained agent (id, id suffix or hostname), and check that only it restarts
     #[arg(long, value_name = "AGENT")]
     test: Option<String>,
     /// Let no timer act for this long
@@ -71,12 +71,12 @@ fn recovery(text: &str) -> Result<(String, u32), String> {
 }
 
 /// Checks the program in every run, long before it is needed.
-fn program(text: &str) -> Result<PathBuf, String> {
-    let file = std::fs::metadata(text).map_err(|error| error.to_string())?;
+fn executable(path: &Path) -> Result<PathBuf, String> {
+    let file = std::fs::metadata(path).map_err(|error| error.to_string())?;
     if !file.is_file() || file.permissions().mode() & 0o111 == 0 {
         return Err("it is not an executable file".to_owned());
     }
-    std::path::absolute(text).map_err(|error| error.to_string())
+    std::path::absolute(path).map_err(|error| error.to_string())
 }
 
 impl Heal {
@@ -85,6 +85,8 @@ impl Heal {
             return Err(Failure::Refused("the masters' release cannot heal; upgrade them".into()));
         }
         let Some(program) = &self.cycle else { return self.set_pause(client, output).await };
+        let invalid = |cause| Failure::Usage(format!("--cycle {}: {cause}", program.display()));
+        let program = &executable(program).map_err(invalid)?;
         let (mut request, mut steps) = (self.request(client).await?, Vec::new());
         let last = loop {
             // A key lets the client repeat the call after a leader change.

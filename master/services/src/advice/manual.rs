@@ -74,7 +74,9 @@ pub fn remount_disk(id: &AgentId, path: &str) -> Step {
 /// Returns the step for a host that has started with an empty work directory.
 #[must_use]
 pub fn mount_work_dir(id: &AgentId) -> Step {
-    let text =
-        format!("on the host of {id}, stop the agent, mount its --work-dir and start it again");
+    let text = format!(
+        "on the host of {id}, mount its --work-dir and disks by the steps of \"An empty work \
+         directory\" in docs/operate/agents.md"
+    );
     Action::MountDisk { agent: id.to_string() }.step(text)
 }

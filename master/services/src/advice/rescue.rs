@@ -201,6 +201,8 @@ impl Adviser<'_> {
         if let Some(reason) = self.second_copy(index).or_else(|| self.missing_room(index)) {
             return prevented(&step, &reason);
         }
+        // The tasks of a gone agent only count as ended.
+        step.needs_machine_off |= home.is_some_and(|it| state.agent(&it.agent_id).is_none());
         step.text += if force { ", once you are sure that it no longer runs" } else { "" };
         step.text += if self.is_member(index) { "; it copies the other members' data" } else { "" };
         let step =

@@ -161,7 +161,7 @@ fn the_instance_and_the_reservation_move_only_together() {
 
 #[test]
 fn a_volume_that_cannot_be_borrowed_is_named() {
-    let two = json!([{"name": "data", "size": 8}, {"name": "log", "size": 8}]);
+    let two = json!([{"name": "data", "size": "8MiB"}, {"name": "log", "size": "8MiB"}]);
     for (second, keys, expected) in [
         ("db-0-data", one(), "c-S1 has a volume of this id too"),
         ("db-0-log", json!({"instances": 1, "volumes": two}), "other volumes are on c-S0"),
@@ -188,6 +188,6 @@ fn only_the_first_of_two_services_gets_a_volume() {
         action: ServiceAction::Apply { definition, allows_data_loss: false, based_on: None },
         overrides_budget: false,
     })));
-    world.deploy(&json!({"instances": 1, "volumes": [{"name": "a-0-data", "size": 8}]}));
+    world.deploy(&json!({"instances": 1, "volumes": [{"name": "a-0-data", "size": "8MiB"}]}));
     assert!(world.reason(0).contains("instance db-0-a-0 uses it"), "{}", world.reason(0));
 }

@@ -16,7 +16,8 @@ fn replicas(agents: &[&str], count: u32, keys: &str) -> World {
 
 fn item(at: u32, keys: &str) -> String {
     format!(
-        "{{name: r{at}, role: data, resources: {{cpus: 1}}, volumes: [{{id: r{at}, size: 8}}], \
+        "{{name: r{at}, role: data, resources: {{cpus: 1}}, \
+         volumes: [{{id: r{at}, size: 8MiB}}], \
          {keys}}}"
     )
 }

@@ -19,6 +19,8 @@ pub(crate) fn all(adviser: &Adviser<'_>) -> (Vec<Remedy>, Vec<Remedy>) {
     for agent in state.agents().filter(|_| !state.is_restore_open()) {
         for copy in agent.trashed().filter(|it| adviser.viewer.can_view(it)) {
             let Some(fault) = state.successor_fault(agent, copy, |id| view.is_connected(id)) else {
+                let is_listed = kept.len() < REMEDIES_MAX && state.is_set_aside(agent, copy);
+                kept.extend(is_listed.then(|| returned_copy(agent, copy)));
                 continue;
             };
             // An instance has findings of its own, and its peers or backups may have newer data.
@@ -40,6 +42,16 @@ fn last_copy(agent: &Agent, copy: &Resource) -> Remedy {
     let destroy = Action::Manual.step(format!("run `holdfast volume destroy {subject}`"));
     Remedy::new(RemedyTopic::Other, subject, vec![restore, destroy.giving_up_data(true)])
         .because("the trash keeps it until you restore or destroy it".to_owned())
+}
+
+fn returned_copy(agent: &Agent, copy: &Resource) -> Remedy {
+    let subject = names((agent, copy)).join("/");
+    let step = Action::Manual.step(format!(
+        "compare both; either destroy the newer volume and run `holdfast volume restore \
+         {subject}`, or destroy this one"
+    ));
+    let detail = "a volume with its id was created while its agent was gone, and may lack its data";
+    Remedy::new(RemedyTopic::Other, subject, step).because(detail.to_owned())
 }
 
 fn kept_copy(

@@ -157,7 +157,11 @@ fn plan(
     let facts = facts::gather(&adviser, &app.handle.members(), agent, wanted);
     let cycle = format!("cycle the power of {}", facts.host);
     let (step, text, command) = match decide(&facts, wanted) {
-        Decision::Stop(kind, text) => return Ok(stop(kind, Some(agent), &text)),
+        Decision::Stop(kind, text) => {
+            // A failed test is a finding although its agent is present.
+            let is_lasting = is_test && kind == VerdictKind::Failed;
+            return Ok(stop(kind, Some(agent).filter(|_| !is_lasting), &text));
+        }
         Decision::Wait(text) => (HealStep::Wait, text, note(None).filter(|_| !is_test)),
         Decision::Probe => (HealStep::Probe, format!("probe {}", facts.host), None),
         Decision::Cycle => (HealStep::Cycle, cycle, None),
@@ -209,7 +213,9 @@ fn rescue(adviser: &Adviser<'_>, agent: &Agent, chosen: &Rescue) -> (String, Hea
         let (index, source) = (chosen.index, DataSource::Newest);
         let restore = RestoreRequest { index, source, target: None, overrides_budget: false };
         let age = schema::rounded_duration(chosen.backup_age.unwrap_or_default().as_secs_f64());
-        let text = format!("recover {instance}, without about {age} of writes on {host}");
+        let text = format!(
+            "recover {instance}, without its writes since about {age} before {host} fell silent"
+        );
         (text, adviser.job(service, JobAction::Recover { restore, is_confirmed: true }))
     };
     let (agent_id, loss) =

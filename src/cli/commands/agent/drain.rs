@@ -46,7 +46,7 @@ pub(crate) struct Drain {
     /// Like --move-volumes, and also move the labelled reservations of other frameworks, each whole
     #[arg(long, group = "moves")]
     move_reservations: bool,
-    /// Move everything to this agent [default: chosen for each move]
+    /// Move everything to this agent (id, id suffix or hostname) [default: chosen for each move]
     #[arg(long, value_name = "AGENT", requires = "moves", conflicts_with = "cancel")]
     to: Option<String>,
     #[command(flatten)]

@@ -85,6 +85,9 @@ impl Gone {
         let only_copies = warn_of_only_copies(client, &agent).await;
         warn_of_reservations(client, &agent, Fate::Lost, false).await;
         let (id, host, loss) = (&agent.id, &agent.hostname, describe_loss(&agent));
+        if !agent.connected {
+            print_warnings(&[format!("make sure that {host} is off, or its tasks may run twice")]);
+        }
         let question = format!("{only_copies}Permanently remove agent {id} on {host}, {loss}?");
         self.change.mutation.confirm(self.yes, &question)?;
         let call = mesos_call!(mark_agent_gone, MarkAgentGone { agent_id: agent_id(&agent.id) });

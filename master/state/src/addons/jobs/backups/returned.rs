@@ -18,6 +18,13 @@ use crate::{Agent, GoneAgent, Moment, State};
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 impl State {
+    /// Returns whether a copy in the trash has no deadline, as after the adoption of its agent.
+    #[must_use]
+    pub fn is_set_aside(&self, agent: &Agent, copy: &Resource) -> bool {
+        let Some(Safeguard::Trashed { until, .. }) = agent.safeguard(copy) else { return false };
+        until.since(self.clock()) > CENTURY / 2
+    }
+
     /// `agent` is not stored yet. `outdated` has the names that other agents have taken meanwhile.
     pub(crate) fn set_aside_returned(
         &mut self,

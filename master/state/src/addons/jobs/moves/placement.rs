@@ -52,7 +52,10 @@ impl State {
                 declared.push(found);
             }
         }
-        declared.into_iter().map(|it| (&it.placement, self.domains_of_others(it, &parts))).collect()
+        declared
+            .into_iter()
+            .map(|it| (&it.placement, self.domains_of_others(it, source, &parts)))
+            .collect()
     }
 
     /// Returns the failure domains that the other members of a spread group have or are moving to.
@@ -60,6 +63,7 @@ impl State {
     fn domains_of_others(
         &self,
         declared: &DeclaredPlacement,
+        home: &Agent,
         own: &[Resource],
     ) -> BTreeSet<String> {
         let role = own.first().and_then(Resource::reservation_role);
@@ -67,16 +71,23 @@ impl State {
             return BTreeSet::new();
         };
         let members = self.spread_group(role, group);
-        let others: Vec<_> = members.filter(|key| !own.iter().any(|it| covers(key, it))).collect();
+        let members =
+            Vec::from_iter(members.map(|key| (own.iter().any(|it| covers(key, it)), key)));
+        // Replicas without a name may share the mover's key, so only the agent tells them apart.
+        let others = |agent: &Agent| {
+            let is_home = agent.id == home.id;
+            members.iter().filter(move |(is_own, _)| !(is_home && *is_own)).map(|(_, key)| key)
+        };
         let has_member = |agent: &&Agent| {
-            others.iter().any(|key| {
-                agent.parts_of(&key.0).iter().any(|it| covers(key, it) && !agent.is_trashed(it))
+            others(agent).any(|key| {
+                let is_live = |it: &Resource| !agent.is_trashed(it) && !agent.is_inactive_copy(it);
+                agent.parts_of(&key.0).iter().any(|it| covers(key, it) && is_live(it))
             })
         };
         let targets = self.running_moves().filter_map(|job| {
             let source = self.agent_by_checkpoint(&job.source)?;
             let parts = source.resources_to_move(&job.request.subject);
-            let is_member = others.iter().any(|key| parts.iter().any(|it| covers(key, it)));
+            let is_member = others(source).any(|key| parts.iter().any(|it| covers(key, it)));
             self.agent_by_checkpoint(&job.target).filter(|_| is_member)
         });
         let agents = self.agents().filter(has_member).chain(targets);
