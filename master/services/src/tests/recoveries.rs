@@ -496,7 +496,7 @@ fn recovery_leaves_a_failed_disk_and_avoids_others() {
 #[test]
 fn an_adopted_copy_is_used_only_if_its_instance_has_not_continued_elsewhere() {
     let cases: [fn(&mut World); 3] =
-        [|_| (), |it| _ = it.start_job(RECOVER).unwrap(), |it| it.replace("db-0", false).unwrap()];
+        [|_| (), |it| it.start_job(RECOVER).unwrap(), |it| it.replace("db-0", false).unwrap()];
     for (meanwhile, is_current) in cases.into_iter().zip([true, false, false]) {
         let mut world = current();
         let disk = world.state.clone();
