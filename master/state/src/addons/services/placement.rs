@@ -77,10 +77,16 @@ impl State {
         self.level >= level::STABLE_ADDRESSES
     }
 
-    /// Returns whether an instance may be restored on its site regardless of its placement. Where
-    /// it has only kept volumes, another instance may have taken the failure domain.
-    pub(crate) fn holds_domain(&self, site: &Site) -> bool {
-        site.is_occupied() || self.level < level::SPREAD_OF_RESTORES
+    /// Returns whether an instance may be restored on its site. Where it has only kept volumes,
+    /// another instance may have taken the failure domain.
+    pub(crate) fn may_stay(&self, service: &Service, site: &Site) -> bool {
+        if site.is_occupied() || self.level < level::SPREAD_OF_RESTORES {
+            return true;
+        }
+        let holdings = Holdings::of(self, service.name());
+        let taken = self.taken_domains(service, &holdings, |other, _| other != site.index);
+        let own = self.agent(&site.agent_id).and_then(|it| service.definition.placement.domain(it));
+        own.is_none_or(|domain| !taken.contains(&domain))
     }
 
     /// Returns the failure domains that the selected instances have or are moving to. `is_selected`

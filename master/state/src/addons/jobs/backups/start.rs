@@ -328,7 +328,8 @@ impl<'a> Draft<'a> {
         if let Some(site) = filling.home.as_ref().filter(|it| self.responding(it).is_none()) {
             return Err(JobError::Lost(self.instance(index), site.agent_id.clone()));
         }
-        let own = filling.home.as_ref().map(|site| &site.agent_id);
+        let own = filling.home.as_ref().filter(|site| self.state.may_stay(service, site));
+        let own = own.map(|site| &site.agent_id);
         let job = self.prepare(&filling, restore.target.as_ref().or(own))?;
         self.state.check_replaceable(&job, service)?;
         Ok(self.store(Job { is_forced: restore.overrides_budget, ..job }))

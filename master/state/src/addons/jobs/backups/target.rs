@@ -238,7 +238,7 @@ impl<'a> Draft<'a> {
                 return Err(unsuitable(Code::AgentInactive));
             }
             let home = filling.home.as_ref().filter(|_| filling.is_home(agent));
-            let stays = home.is_some_and(|site| state.holds_domain(site));
+            let stays = home.is_some_and(|site| state.may_stay(service, site));
             let broken = chooser.check(agent).err().filter(|_| !stays);
             broken.map_or(Ok(()), |rule| Err(unsuitable(Code::BreaksPlacement(rule.into()))))
         };
