@@ -1,5 +1,6 @@
-//! Replays the README's blocks in a shell: a reservation and a volume survive a failover drill, and
-//! a service's data survives `kill -9` of the leader, the agents and the task.
+//! Replays the README's blocks in a shell: a declared volume survives a failover drill, Mesos'
+//! calls create another, and a service's data survives `kill -9` of the leader, the agents and the
+//! task.
 
 use regex::Regex;
 use tempfile::TempDir;
@@ -16,15 +17,12 @@ impl Drop for Checkout {
     }
 }
 
-/// Returns the pattern of an output on the page. `…` stands for any text. Ids, ports, the widths
-/// of columns and the drill's measurements vary.
+/// Returns the pattern of an output on the page. `…` stands for any text. Agents, the widths of
+/// columns and the drill's measurements vary.
 fn pattern(shown: &str) -> Regex {
     let volatile = [
         (r"\d→\d( +\d+)+", r"\d(→\d)+(\s+\d+)+"),
         (r"\d+ ms", r"\d+ ms"),
-        (r"^cluster \S+", r"cluster \S+"),
-        (r"1:50\d\d", r"1:\d+"),
-        (r"rsv\\-\w+", r"rsv-\w+"),
         ("AGENT", r"\S*AGENT"),
         (" +", " +"),
         ("…", "(?s:.*)"),
@@ -40,7 +38,7 @@ fn blocks_print_what_the_page_shows() {
     let page = include_str!("../../../README.md");
     // The first block builds and tests. `.ci/run` runs that one.
     let blocks: Vec<&str> = page.split("```").skip(3).step_by(2).collect();
-    assert_eq!(blocks.len(), 6, "expected three blocks, each with its output");
+    assert_eq!(blocks.len(), 8, "expected four blocks, each with its output");
     let (checkout, port) = (Checkout(tempfile::tempdir().unwrap()), free_port());
     let mut shell = Shell::start(checkout.0.path(), port);
     let started = shell.run(&format!("holdfast dev --detach --port {port}"));
