@@ -132,7 +132,8 @@ pub const ROLLBACKS: u32 = SELF_MANAGEMENT;
 pub const HARDWARE_CHANGES: u32 = SELF_MANAGEMENT;
 /// Giving up a lost copy of a volume gives its older copies more time in the trash.
 pub const LAST_COPIES: u32 = SELF_MANAGEMENT;
-/// An absent agent has the start of its silence, and a planned absence restarts its timeout.
+/// An absent agent has the start of its silence, a planned absence restarts its timeout, and its
+/// deadline can be advanced.
 pub const ABSENCES: u32 = SELF_MANAGEMENT;
 /// A restore keeps the placement on an agent where its instance has only kept volumes.
 pub const SPREAD_OF_RESTORES: u32 = SELF_MANAGEMENT;

@@ -333,7 +333,8 @@ pub enum CommandKind {
     Service(Box<ServiceCommand>),
     /// Set or delete a secret, or change the key of some.
     Secret(Box<SecretCommand>),
-    /// Mark agents as away after a ping timeout. Agents that are already absent are skipped.
+    /// Mark agents as away after a ping timeout. Agents that are already absent are skipped, except
+    /// that from `level::ABSENCES` on an away agent takes an earlier deadline.
     #[serde(rename = "Depart")]
     MarkAway {
         /// Each agent with the cluster time at which it becomes unreachable.

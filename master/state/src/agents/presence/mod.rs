@@ -81,6 +81,7 @@ impl State {
         for (position, (agent_id, deadline)) in agents.iter().enumerate() {
             let Some(agent) = self.agents.by_id.get(agent_id) else { continue };
             if !agent.presence.is_present() {
+                effects.extend(self.advance_deadline(agent_id, *deadline));
                 continue;
             }
             let agent = self.agent_mut(agent_id).expect("looked up above");
@@ -91,6 +92,14 @@ impl State {
             effects.push(Effect::Change(Change::AgentAway(agent_id.clone())));
         }
         (Response::Done, effects)
+    }
+
+    /// Gives an away agent an earlier deadline. A later one is ignored.
+    fn advance_deadline(&mut self, agent_id: &AgentId, deadline: Timestamp) -> Option<Effect> {
+        let away = self.agent(agent_id)?.presence.away();
+        let away = away.filter(|it| self.level >= level::ABSENCES && deadline < it.deadline)?;
+        self.agent_mut(agent_id)?.presence = Presence::Away(Away { deadline, ..away });
+        Some(Effect::Change(Change::AgentUpdated(agent_id.clone())))
     }
 
     /// Ends an agent's absence, if `epoch` still names the current one.

@@ -131,12 +131,10 @@ impl Liveness {
             self.seen.insert(agent_id.clone());
         }
         let away = presence.and_then(|presence| presence.away());
-        match away.filter(|_| !is_live) {
-            Some(away) => {
-                let earliest = self.began_at + self.ping_settings.interval;
-                self.away.start(agent_id, away.deadline.max(earliest));
-            }
-            None => self.away.cancel(agent_id),
+        self.away.cancel(agent_id);
+        if let Some(away) = away.filter(|_| !is_live) {
+            let earliest = self.began_at + self.ping_settings.interval;
+            self.away.start(agent_id, away.deadline.max(earliest));
         }
         set_membership(&mut self.reconnected, agent_id, away.is_some() && is_live);
         let is_draining =
@@ -178,6 +176,7 @@ impl Liveness {
             self.track_unanswered(state, sessions);
         }
         let mut actions: Vec<Action> = self.propose_away(state, now).into_iter().collect();
+        actions.extend(self.propose_earlier_deadlines(state, now));
         actions.extend(self.propose_present(state));
         actions.extend(self.propose_unreachable(state, sessions, now));
         actions.extend(self.propose_drained(state));
@@ -217,13 +216,36 @@ impl Liveness {
         }
     }
 
-    /// Returns the time for an agent that this leader has not seen. Once half of the agents have
-    /// found the leader, the election no longer explains the silence of the others.
+    /// Returns whether half of the agents have found this leader, so that the election no longer
+    /// explains the silence of the others.
+    fn is_found(&self, state: &State) -> bool {
+        self.limiter.policy().spans_elections
+            && self.seen.len() * 2 >= state.counted_agents().count()
+    }
+
+    /// Returns the time for an agent that this leader has not seen.
     fn time_to_reregister(&self, state: &State) -> Duration {
-        let is_found = self.limiter.policy().spans_elections
-            && self.seen.len() * 2 >= state.counted_agents().count();
         let usual = self.ping_settings.timeout().min(self.reregister_timeout);
-        if is_found { usual } else { self.reregister_timeout }
+        if self.is_found(state) { usual } else { self.reregister_timeout }
+    }
+
+    /// Proposes one usual timeout from now for the agents that got a longer one, from this leader
+    /// or an earlier one, while most agents were missing.
+    fn propose_earlier_deadlines(&mut self, state: &State, now: Timestamp) -> Option<Action> {
+        let deadline = now + self.ping_settings.timeout();
+        let later = self.away.iter().rev().take_while(|(it, _)| *it > deadline);
+        let mut later = later.take(AWAY_PER_COMMAND_MAX).peekable();
+        // `is_found` visits every agent, so it comes last.
+        if self.is_marking_away
+            || state.level() < level::ABSENCES
+            || later.peek().is_none()
+            || !self.is_found(state)
+        {
+            return None;
+        }
+        let agents = later.map(|(_, agent_id)| (agent_id.clone(), deadline)).collect();
+        self.is_marking_away = true;
+        Some(propose(Origin::MarkAway, CommandKind::MarkAway { agents, since: Vec::new() }))
     }
 
     /// The next leader continues at the cluster time of the last entry. While a deadline runs, an

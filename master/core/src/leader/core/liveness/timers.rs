@@ -30,7 +30,7 @@ impl Timers {
         self.by_agent.contains_key(agent_id)
     }
     /// Iterates over all timers, earliest first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Timestamp, &AgentId)> {
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = (Timestamp, &AgentId)> {
         self.by_time.iter().map(|(at, agent_id)| (*at, agent_id))
     }
 }
