@@ -25,8 +25,10 @@ pub struct Facts<'a> {
     pub waited: Duration,
     /// Whether its agent is connected and completely drained.
     pub is_drained: bool,
-    /// The hosts of some other absent agents.
+    /// The hosts of some other agents whose absence is logged.
     pub others: Vec<&'a str>,
+    /// The host of another agent that is only not connected yet, as all are after an election.
+    pub awaited: Option<&'a str>,
     /// A master on it that answers, with whether the quorum needs that one.
     pub master: Option<(u64, bool)>,
     /// A state of the whole cluster that forbids any step.
@@ -70,6 +72,8 @@ pub struct Rescue {
 pub enum Decision {
     /// Do nothing yet, for this reason.
     Wait(String),
+    /// The same, but the facts are incomplete, so the last verdict stands.
+    Postpone(String),
     /// Ask the caller whether the host answers.
     Probe,
     /// Record that this run cycles the power.
@@ -130,13 +134,18 @@ impl Facts<'_> {
                 return Ok(Decision::Wait(format!("{host} has only been away for {waited} s")));
             }
         }
-        self.check_cluster()?;
         let Some(cycle) = self.cycle else {
+            self.check_cluster()?;
             self.check_silent(request)?;
             return Ok(Decision::Claim);
         };
+        // A failed cycle may have left a machine off, so no other verdict may replace it.
+        let elapsed = self.since_cycle(cycle, request);
+        if !matches!(elapsed, Err(Decision::Stop(Failed, _))) {
+            self.check_cluster()?;
+        }
         // A machine that the wrong controller has switched off must have time to be missed.
-        let left = after.max(self.agent_timeout).saturating_sub(self.since_cycle(cycle, request)?);
+        let left = after.max(self.agent_timeout).saturating_sub(elapsed?);
         if !left.is_zero() {
             let left = left.as_secs();
             return Ok(Decision::Wait(format!("{host} was cycled, and has {left} s to return")));
@@ -174,6 +183,8 @@ impl Facts<'_> {
         let elapsed = self.since_cycle(cycle, request)?;
         Ok(if let Some(other) = self.others.first() {
             Decision::Stop(Failed, format!("{other} went away after the power cycle of {host}"))
+        } else if let Some(postponed) = self.postpone() {
+            postponed
         } else if cycle.has_restarted && elapsed >= self.agent_timeout {
             Decision::Stop(
                 Passed,
@@ -201,9 +212,14 @@ impl Facts<'_> {
             (None, Some((id, true))) => {
                 (Refused, format!("{host} has master {id}, which the quorum needs"))
             }
-            (None, _) => return Ok(()),
+            (None, _) => return self.postpone().map_or(Ok(()), Err),
         };
         Err(Decision::Stop(kind, text))
+    }
+
+    /// Within a ping timeout, an awaited agent either connects or is logged as absent.
+    fn postpone(&self) -> Option<Decision> {
+        self.awaited.map(|it| Decision::Postpone(format!("waiting for {it} to connect")))
     }
 
     /// A host that answers needs a repair of its agent or network, and still has its data.
@@ -274,6 +290,7 @@ mod tests {
                 waited: seconds(600),
                 is_drained: true,
                 others: Vec::new(),
+                awaited: None,
                 master: None,
                 hold: None,
                 cycle: None,
@@ -303,6 +320,7 @@ mod tests {
                     (|it, _, _| it.hold = Some(Hold::Paused), "Skipped"),
                     (|it, _, _| it.hold = Some(Hold::RestoreOpen), "restore"),
                     (|it, _, _| it.others.push("b"), "several agents are absent: a, b"),
+                    (|it, _, _| it.awaited = Some("b"), "Postpone"),
                     (|it, _, _| it.master = Some((3, true)), "the quorum needs"),
                     (|it, _, _| it.master = Some((3, false)), "still answers"),
                     (|it, _, _| it.agent_id = "S1", "Probe"),
@@ -335,6 +353,22 @@ mod tests {
     }
 
     #[test]
+    fn no_obstacle_hides_a_failed_cycle() {
+        fn failed() -> CyclePhase {
+            CyclePhase::Failed("exit 1".into())
+        }
+        check(
+            true,
+            None,
+            &[
+                (|it, _, own| (it.others, own.phase) = (vec!["b"], failed()), "exit 1"),
+                (|it, _, own| (it.awaited, own.phase) = (Some("b"), failed()), "exit 1"),
+                (|it, _, own| (it.hold, own.phase) = (Some(Hold::Paused), failed()), "exit 1"),
+            ],
+        );
+    }
+
+    #[test]
     fn a_test_passes_only_if_its_agent_alone_restarts() {
         let before: [(Change, &str); 3] = [
             (|it, _, _| it.master = Some((3, false)), "Claim"),
@@ -349,6 +383,7 @@ mod tests {
                 (|_, _, _| (), "Passed"),
                 (|it, _, _| it.now = at(474), "Wait"),
                 (|it, _, _| it.others.push("b"), "b went away"),
+                (|it, _, _| it.awaited = Some("b"), "Postpone"),
                 (|_, _, it| it.has_restarted = false, "has not restarted"),
                 (|_, _, it| it.other_restart = AgentId::parse("S1").ok(), "another agent"),
             ],

@@ -41,6 +41,8 @@ pub(super) fn gather<'a>(
     let (view, state) = (adviser.view, &*adviser.view.state);
     let (own, others): (Vec<_>, Vec<_>) =
         absent(view).into_iter().partition(|it| it.0.id == agent.id);
+    let (awaited, others): (Vec<_>, Vec<_>) =
+        others.into_iter().map(|it| it.0).partition(|it| it.presence.is_present());
     let cycle = state.healing().cycle.as_ref().filter(|it| {
         let is_own_test = it.run == request.run && it.agent_id == agent.id;
         it.is_running(view.now)
@@ -58,7 +60,8 @@ pub(super) fn gather<'a>(
         absence: own.first().map(|it| it.1),
         waited: view.silence(agent).1,
         is_drained: own.is_empty() && matches!(agent.activation, Activation::Drained(_)),
-        others: others.iter().take(OTHERS_MAX).map(|it| it.0.info.hostname.as_str()).collect(),
+        others: others.iter().take(OTHERS_MAX).map(|it| it.info.hostname.as_str()).collect(),
+        awaited: awaited.first().map(|it| it.info.hostname.as_str()),
         master: master_on(agent, members, view),
         hold: (view.wall < state.healing().paused_until).then_some(Hold::Paused).or(is_restoring),
         cycle,

@@ -163,6 +163,7 @@ fn plan(
             return Ok(stop(kind, Some(agent).filter(|_| !is_lasting), &text));
         }
         Decision::Wait(text) => (HealStep::Wait, text, note(None).filter(|_| !is_test)),
+        Decision::Postpone(text) => (HealStep::Wait, text, None),
         Decision::Probe => (HealStep::Probe, format!("probe {}", facts.host), None),
         Decision::Cycle => (HealStep::Cycle, cycle, None),
         Decision::Claim => {
