@@ -36,6 +36,11 @@ fn field(text: &str) -> Result<(String, String), String> {
 }
 
 impl Fields {
+    /// Returns whether a filter selects by anything but the agent.
+    pub(super) fn is_specific(&self) -> bool {
+        self.fields.iter().any(|(name, _)| name != "agent" && name != AGENT_ID)
+    }
+
     /// Adds the filters to the query of a list. Agent names are resolved to ids.
     pub(super) async fn filter<T>(
         &self,
@@ -84,6 +89,15 @@ mod tests {
         let mut client = Client::new(vec!["127.0.0.1:1".to_owned()], None, None)?;
         let list = routes::list_volumes();
         Ok(Fields { fields }.filter(&mut client, list, &Labels { labels }).await?.path)
+    }
+
+    #[test]
+    fn a_filter_by_agent_is_not_specific() {
+        let is_specific = |texts: &[&str]| {
+            Fields { fields: texts.iter().map(|text| field(text).unwrap()).collect() }.is_specific()
+        };
+        assert!(!is_specific(&[]) && !is_specific(&["agent=S0"]) && !is_specific(&["agent_id=S0"]));
+        assert!(is_specific(&["drill=true"]) && is_specific(&["agent=S0", "state=pending"]));
     }
 
     #[tokio::test]

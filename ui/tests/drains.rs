@@ -31,6 +31,8 @@ async fn request(path: &str, form: &str, drain: (u16, Value)) -> (String, Vec<St
         let (status, answer) = match head.uri.path().trim_start_matches("/api/v1/") {
             "server" => (200, server),
             "search/agents" => (200, json!({"total": 1, "items": [agent]})),
+            // An earlier leader lacks this filter, and the agent's page must do without it.
+            "search/operations" if head.uri.to_string().contains("drill=") => (400, json!({})),
             "agents/c-S0" => (200, agent),
             "moves" => (200, json!([job])),
             "drains" | "drains/c-S0" => drain.clone(),

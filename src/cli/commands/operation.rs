@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use schema::{OperationStatus, routes};
+use schema::{OperationStatus, filters, routes};
 use serde_json::Value;
 
 use crate::cli::client::Client;
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List pending and recently completed operations
+    /// List pending and recent operations; for those of drills, add --field drill=true
     #[command(after_help = "Example: holdfast operation list --field state=pending")]
     List {
         #[command(flatten)]
@@ -57,6 +57,14 @@ pub(crate) async fn run(
     match command {
         Command::List { fields, view } => {
             let list = fields.filter(client, routes::list_operations(), &Labels::default()).await?;
+            if !output.is_data() && !fields.is_specific() {
+                let others = list.clone().query([(filters::DRILL, "false")]);
+                let shown = view.show_list(client, output, others, COLUMNS, cells).await;
+                // Masters up to release 0.5.0 refuse this filter.
+                if !matches!(shown, Err(Failure::Refused(_))) {
+                    return shown;
+                }
+            }
             view.show_list(client, output, list, COLUMNS, cells).await
         }
         Command::Inspect { id } => show(find(client, &id).await?, output),

@@ -158,6 +158,10 @@ async fn the_timer_fails_over_twice_and_the_cluster_keeps_each_result() {
     for list in ["reservation list", "framework list"] {
         assert!(!ops(list).contains("holdfast-drill"), "{list}");
     }
+    assert!(!ops("operation list").contains("UNRESERVE"));
+    for list in ["operation list --field drill=true", "operation list -o=json"] {
+        assert!(ops(list).contains("UNRESERVE"), "{list}");
+    }
     assert!(ops("status").contains("failover was last shown to work"));
     assert!(ops("server elections").contains(" drill"));
     assert_eq!(run_unit(home, "")["outcome"], "skipped", "the timer of a second host");

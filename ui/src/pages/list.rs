@@ -2,6 +2,8 @@
 //! other parameter filters by the field of that name.
 
 use client::Filters;
+use http::StatusCode;
+use schema::filters::DRILL;
 use schema::{Found, Row, SearchKind};
 use serde_json::Value;
 
@@ -220,7 +222,22 @@ async fn window<R: Row>(
     limit: usize,
 ) -> Result<Found<R>, Error> {
     let (offset, limit) = (offset.to_string(), limit.to_string());
-    cx.search(&[pairs, &[("offset", offset.as_str()), ("limit", limit.as_str())]].concat()).await
+    let all = [pairs, &[("offset", offset.as_str()), ("limit", limit.as_str())]].concat();
+    if hides_drills(R::KIND, pairs) {
+        let others = [all.as_slice(), &[(DRILL, "false")]].concat();
+        match cx.search::<R>(&others).await {
+            // A leader of release 0.5.0 or earlier refuses this filter.
+            Err(error) if error.status == StatusCode::BAD_REQUEST => {}
+            answer => return answer,
+        }
+    }
+    cx.search(&all).await
+}
+
+/// Returns whether a search leaves out the operations of live drills, which would fill its pages.
+/// One that asks for more than an agent finds them.
+fn hides_drills(kind: SearchKind, pairs: Filters<'_>) -> bool {
+    kind == SearchKind::Operations && pairs.iter().all(|it| matches!(it.0, "sort" | "agent_id"))
 }
 
 /// Like `window`, with live tasks before ended ones. That takes two searches, because the API sorts
@@ -254,5 +271,21 @@ fn offset(cx: &Context) -> Result<usize, Error> {
         ("", _) => Ok(0),
         (_, Ok(page @ 1..=1_000_000)) => Ok((page - 1) * PAGE_ROWS),
         (text, _) => Err(Error::invalid(format!("Page '{text}' is not from 1 to 1,000,000."))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_general_lists_of_operations_hide_drills() {
+        let sort = ("sort", "-submitted_at");
+        assert!(hides_drills(SearchKind::Operations, &[sort]));
+        assert!(hides_drills(SearchKind::Operations, &[sort, ("agent_id", "c-S0")]));
+        for filter in [("drill", "true"), ("state", "OPERATION_PENDING"), ("q", "canary")] {
+            assert!(!hides_drills(SearchKind::Operations, &[sort, filter]), "{filter:?}");
+        }
+        assert!(!hides_drills(SearchKind::Volumes, &[sort]));
     }
 }

@@ -112,7 +112,7 @@ pub(super) static TASKS: List<TaskRow> = List {
 
 pub(super) static OPERATIONS: List<OperationRow> = List {
     title: "Operations",
-    about: "Changes to reservations and volumes.",
+    about: "Changes to reservations and volumes. Filter or search to see those of drills.",
     columns: &[
         ("Operation", "type", |it| {
             let name = format::capitalize(&format::words(&it.r#type));
@@ -126,7 +126,11 @@ pub(super) static OPERATIONS: List<OperationRow> = List {
         ("Submitted", "-submitted_at", |it| cell::age(it.submitted_at)),
     ],
     sort: "-submitted_at",
-    filters: &[("Pending", "state", "OPERATION_PENDING"), ("Failed", "state", "OPERATION_FAILED")],
+    filters: &[
+        ("Pending", "state", "OPERATION_PENDING"),
+        ("Failed", "state", "OPERATION_FAILED"),
+        ("Drills", "drill", "true"),
+    ],
     empty: ("No operations to show", "Reserve resources or create a volume, and it appears here."),
     action: None,
 };

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
-use crate::filters::{BOOLEAN, GONE, LABEL, ONLY_COPY};
+use crate::filters::{BOOLEAN, DRILL, GONE, LABEL, ONLY_COPY};
 use crate::inventory::VolumeAccess;
 use crate::outcome::ErrorBody;
 use crate::routes::{Declaration, Realm, Route, ServedBy};
@@ -169,6 +169,7 @@ impl Builder {
             LABEL => endpoint.query::<String>(name, "Required labels, such as `env=prod,team`."),
             GONE => endpoint.query::<bool>(name, "Lists the agents that were marked gone instead."),
             ONLY_COPY => endpoint.query::<bool>(name, "Whether no other agent has a usable copy."),
+            DRILL => endpoint.query::<bool>(name, "Whether it changes a canary of a live drill."),
             _ if BOOLEAN.contains(name) => endpoint.query::<bool>(name, "Filters by this field."),
             _ => endpoint.query::<String>(name, "Filters by this field. Empty matches null."),
         });

@@ -6,9 +6,11 @@ pub const LABEL: &str = "label";
 pub const GONE: &str = "gone";
 /// Selects the volumes that have no usable copy on another agent.
 pub const ONLY_COPY: &str = "only_copy";
+/// Selects the operations of live drills, or all others.
+pub const DRILL: &str = "drill";
 /// The filters whose value is `true` or `false`.
 pub const BOOLEAN: &[&str] =
-    &["connected", "confirmed", "unavailable", "protected", "shared", GONE, ONLY_COPY];
+    &["connected", "confirmed", "unavailable", "protected", "shared", GONE, ONLY_COPY, DRILL];
 
 /// The filters of `/api/v1/agents`.
 pub const AGENTS: &[&str] = &[
@@ -58,8 +60,16 @@ pub const VOLUMES: &[&str] = &[
     ONLY_COPY,
 ];
 /// The filters of `/api/v1/operations`.
-pub const OPERATIONS: &[&str] =
-    &["agent_id", "state", "type", "principal", "framework_id", "transaction_id", "operation_id"];
+pub const OPERATIONS: &[&str] = &[
+    "agent_id",
+    "state",
+    "type",
+    "principal",
+    "framework_id",
+    "transaction_id",
+    "operation_id",
+    DRILL,
+];
 /// The filters of `/api/v1/moves`.
 pub const MOVES: &[&str] = &["move_id", "state", "role", "instance", "from", "to", "principal"];
 /// The filters of `/api/v1/purges`.

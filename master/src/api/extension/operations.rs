@@ -2,9 +2,10 @@
 
 use axum::response::Response;
 use resources::cluster::members::MemberChange;
+use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::OperationId;
-use schema::{OperationStatus, filters};
+use schema::{DRILL_ROLE, OperationStatus, filters};
 
 use crate::api::app::App;
 use crate::api::render::respond::json;
@@ -109,11 +110,22 @@ fn membership_changes<'a>(
     view.state.member_operations().filter(move |_| is_allowed)
 }
 
+/// Returns whether an operation changes a canary of a live drill. One drill makes hundreds.
+pub(crate) fn is_drill(operation: &Operation) -> bool {
+    let named = match operation {
+        Operation::Reserve { resources, .. } | Operation::Unreserve { resources } => resources,
+        Operation::Create { volumes } | Operation::Destroy { volumes } => volumes,
+        Operation::Grow { .. } | Operation::Shrink { .. } | Operation::Launch(_) => return false,
+    };
+    named.iter().all(|it| it.reservation_role().is_some_and(|role| role.as_str() == DRILL_ROLE))
+}
+
 /// Lists pending and recently finished operations that match the query, in order of acceptance.
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
     let (mut selection, viewer) =
         (Selection::of(request, filters::OPERATIONS)?, app.viewer(request));
     let (agent_id, state) = (selection.take("agent_id"), selection.take("state"));
+    let drill = selection.take(filters::DRILL).map(|text| text == "true");
     let matches_filter =
         |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|it| it == text);
     let records = view
@@ -121,9 +133,12 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
         .operations()
         .filter(|record| matches_filter(&agent_id, record.agent_id.as_str()))
         .filter(|record| matches_filter(&state, &record.state.to_string()))
+        .filter(|record| drill.is_none_or(|wanted| wanted == is_drill(&record.operation)))
         .filter(|record| viewer.can_view_operation(&record.operation));
     let changes = membership_changes(app, view, request).filter(|change| {
-        matches_filter(&agent_id, "") && matches_filter(&state, &change.state().to_string())
+        drill != Some(true)
+            && matches_filter(&agent_id, "")
+            && matches_filter(&state, &change.state().to_string())
     });
     let listed = records.map(AnyOperation::Order).chain(changes.map(AnyOperation::Change));
     let mut listed: Vec<_> = listed.map(|one| (one.sort_key(), one)).collect();

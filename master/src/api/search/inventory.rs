@@ -12,6 +12,7 @@ use schema::SearchPage;
 
 use super::capacity::Amounts;
 use super::query::{Field, Query, Row};
+use crate::api::extension::operations::is_drill;
 use crate::api::render::absences;
 use crate::api::render::read_context::ReadContext;
 use crate::api::render::unversioned::seconds;
@@ -148,7 +149,8 @@ struct OperationRow<'a>(&'a View, &'a OperationRecord);
 
 impl Row for OperationRow<'_> {
     const SEARCHED: &'static str = "id type agent_id principal state role volumes";
-    const OTHERS: &'static str = "hostname framework_id transaction_id submitted_at resources";
+    const OTHERS: &'static str =
+        "hostname framework_id transaction_id submitted_at resources drill";
 
     fn get(&self, name: &str) -> Field<'_> {
         let Self(view, record) = *self;
@@ -171,6 +173,7 @@ impl Row for OperationRow<'_> {
                 Field::optional(subject.iter().find_map(|it| Some(it.reservation_role()?.as_str())))
             }
             "volumes" => volume_ids(subject),
+            "drill" => Field::Flag(is_drill(&record.operation)),
             _ => {
                 // A resized volume is shown with its new size.
                 let result = record.operation.converted();

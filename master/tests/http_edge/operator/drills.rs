@@ -1,9 +1,9 @@
-//! Tests the results and the schedule of live drills, and the causes of elections.
+//! Tests the results, the schedule and the operations of live drills, and the causes of elections.
 
 use serde_json::{Value, json};
 
-use crate::support::calls::{HttpResponse, send};
-use crate::support::{Cluster, client, json, until, until_some};
+use crate::support::calls::{self, HttpResponse, reserved_cpus, send};
+use crate::support::{Agent, Cluster, client, get, json, until, until_some};
 
 const RESULTS: &str = "/api/v1/drill/results";
 const SCHEDULE: &str = "/api/v1/drill/schedule";
@@ -97,4 +97,29 @@ async fn every_master_knows_the_causes_of_elections_and_the_last_pass() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_tell_the_operations_of_drills_from_others() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8;mem:100").await;
+    for (kind, role) in [
+        ("reserve_resources", "ads"),
+        ("reserve_resources", "holdfast-drill"),
+        ("unreserve_resources", "holdfast-drill"),
+    ] {
+        let mut body = json!({"type": kind.to_uppercase()});
+        body[kind] = json!({"agent_id": {"value": agent.id.as_str()},
+            "resources": [reserved_cpus(role, 1.0)]});
+        let response = calls::call(&leader, "?wait=checkpointed", &body).await;
+        assert_eq!(response.status, 202, "{}", response.text);
+    }
+    for (query, count) in [("", 3), ("?drill=false", 1), ("?drill=true", 2)] {
+        let listed = json(&leader, &format!("/api/v1/operations{query}")).await.unwrap();
+        assert_eq!(listed.as_array().unwrap().len(), count, "{query}: {listed}");
+        let found = json(&leader, &format!("/api/v1/search/operations{query}")).await.unwrap();
+        assert_eq!(found["total"], count, "{query}: {found}");
+    }
+    assert_eq!(get(&leader, "/api/v1/operations?drill=maybe").await.unwrap().0, 400);
 }
