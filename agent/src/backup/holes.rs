@@ -6,12 +6,15 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, XattrFlags, fallocate, fgetxattr, fsetxattr};
+use rustix::io::Errno;
 
 use super::job::Job;
 
 const BLOCK_BYTES: usize = 4 << 10;
 const BUFFER_BYTES: usize = 1 << 20;
+/// The extended attribute that holds a file's capabilities, in at most 24 bytes.
+const CAPABILITIES: &str = "security.capability";
 
 /// Turns each block of zeros in the files below `root` into a hole. No task may use the files.
 pub(super) fn punch(job: &Job, root: &Path) -> io::Result<()> {
@@ -41,15 +44,36 @@ pub(super) fn punch(job: &Job, root: &Path) -> io::Result<()> {
 
 fn punch_file(job: &Job, path: &Path, buffer: &mut [u8]) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
-    let (before, mut offset) = (file.metadata()?, 0);
-    while let length @ 1.. = file.read_at(buffer, offset)? {
-        job.control.cancellation.check()?;
-        punch_range(&file, offset, &buffer[..length])?;
-        offset += length as u64;
+    keeping_attributes(&file, || {
+        let mut offset = 0;
+        while let length @ 1.. = file.read_at(buffer, offset)? {
+            job.control.cancellation.check()?;
+            punch_range(&file, offset, &buffer[..length])?;
+            offset += length as u64;
+        }
+        Ok(())
+    })
+}
+
+/// Changes a file, and then puts back its times and its capabilities, which every write removes.
+fn keeping_attributes(file: &File, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let (before, capabilities) = (file.metadata()?, read_capabilities(file)?);
+    // Even a failed change may have written, and the caller tolerates some failures.
+    let changed = change();
+    if let Some(value) = capabilities {
+        fsetxattr(file, CAPABILITIES, &value, XattrFlags::empty())?;
     }
-    file.set_times(
-        FileTimes::new().set_accessed(before.accessed()?).set_modified(before.modified()?),
-    )
+    let times = FileTimes::new().set_accessed(before.accessed()?).set_modified(before.modified()?);
+    changed.and(file.set_times(times))
+}
+
+fn read_capabilities(file: &File) -> io::Result<Option<Vec<u8>>> {
+    let mut value = [0_u8; 64];
+    match fgetxattr(file, CAPABILITIES, &mut value[..]) {
+        Ok(length) => Ok(Some(value[..length].to_vec())),
+        Err(Errno::NODATA | Errno::NOTSUP) => Ok(None),
+        Err(errno) => Err(errno.into()),
+    }
 }
 
 /// Punches one hole from the first block of zeros to the last, and writes the data between them
@@ -80,6 +104,20 @@ mod tests {
     use rustix::fs::{SeekFrom, seek};
 
     use super::*;
+
+    #[test]
+    #[ignore = "system: needs root"]
+    fn a_punched_file_keeps_its_capabilities() {
+        let (temporary, contents) = (tempfile::NamedTempFile::new().unwrap(), [0; BLOCK_BYTES]);
+        fs::write(&temporary, contents).unwrap();
+        let file = temporary.as_file();
+        assert_eq!(read_capabilities(file).unwrap(), None);
+        // Revision 2 of the format, with cap_net_bind_service=ep.
+        let value = [0x0200_0001_u32, 1 << 10, 0, 0, 0].map(u32::to_le_bytes).concat();
+        fsetxattr(file, CAPABILITIES, &value, XattrFlags::empty()).unwrap();
+        keeping_attributes(file, || punch_range(file, 0, &contents)).unwrap();
+        assert_eq!(read_capabilities(file).unwrap(), Some(value));
+    }
 
     #[test]
     fn each_pattern_of_zeros_keeps_its_data_and_frees_the_rest() {
