@@ -324,6 +324,15 @@ fn metrics_of_alerts_and_dashboard_are_published() {
     assert_none("metrics", &found);
 }
 
+/// The metrics' megabytes are MiB, which Grafana calls `mbytes`.
+#[test]
+fn dashboard_has_no_decimal_megabytes() {
+    let dashboard = fs::read_to_string(root().join(DASHBOARD)).unwrap();
+    for decimal in ["decmbytes", "1e6"] {
+        assert!(!dashboard.contains(decimal), "{DASHBOARD}: {decimal}");
+    }
+}
+
 #[test]
 fn every_alert_has_a_docs_section_and_a_test_case() {
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
