@@ -191,6 +191,8 @@ fn remove(hosts: &Hosts) -> Result<Outcome, Failure> {
     // Saved last, because a repeated command must still find the hosts.
     save_inventory(&mut dir, &inventory)?;
     let mut steps = update_steps(&dir, &inventory, hosts);
+    let unless = "Unless a recovery or restore has already removed these masters:";
+    steps.extend((!ids.is_empty()).then(|| unless.to_owned()));
     steps.extend(ids.iter().map(|id| format!("holdfast server remove {id}")));
     Ok((dir, steps))
 }

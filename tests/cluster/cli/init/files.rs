@@ -117,7 +117,8 @@ fn later_commands_keep_keys_and_edits() {
 
     // A host that returns gets a new id and key.
     let key = work.read("hosts/m2/master/peer-key.pem");
-    work.run("init remove --masters m2 --agents m2 --out out");
+    let steps = work.run("init remove --masters m2 --agents m2 --out out");
+    assert!(steps.contains("Unless a recovery") && steps.contains("server remove 2"), "{steps}");
     assert!(!work.read(&credentials).contains("agent@m2"));
     work.run("init add --masters m2 --out out");
     assert!(work.read("hosts/m2/master.toml").contains("id = 3\njoin = "));
