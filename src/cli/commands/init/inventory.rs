@@ -27,6 +27,11 @@ impl Host {
         edge::address::Address { host: self.0.clone(), port }.to_string()
     }
 
+    /// Returns the host as `scp` and `rsync` take it, for which a bare colon starts the path.
+    pub(super) fn for_copying(&self) -> String {
+        if self.0.contains(':') { format!("[{self}]") } else { self.0.clone() }
+    }
+
     /// Returns whether the host means the same address on every machine, whatever its resolver.
     pub(super) fn is_literal(&self) -> bool {
         self.0 == "localhost" || self.0.parse::<IpAddr>().is_ok()
@@ -291,4 +296,16 @@ impl Inventory {
 pub(super) fn toml_error(text: &str, span: Option<std::ops::Range<usize>>, error: &str) -> String {
     let before = span.and_then(|span| text.get(..span.start)).unwrap_or_default();
     format!("line {}: {error}", before.matches('\n').count() + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_go_to_an_ipv6_address_in_brackets() {
+        for (host, expected) in [("fd00::1", "[fd00::1]"), ("10.0.0.1", "10.0.0.1"), ("m1", "m1")] {
+            assert_eq!(host.parse::<Host>().unwrap().for_copying(), expected);
+        }
+    }
 }

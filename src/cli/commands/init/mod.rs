@@ -257,8 +257,8 @@ async fn replace(
     if old == new && replaced.is_some() {
         steps.push(format!("On {new}: stop the old master, and empty its work directory."));
     }
-    let files = dir.path(&Kind::Master.folder(new));
-    let copy = format!("rsync -a --chown=holdfast:holdfast {files}* root@{new}:/etc/holdfast/");
+    let (files, to) = (dir.path(&Kind::Master.folder(new)), new.for_copying());
+    let copy = format!("rsync -a --chown=holdfast:holdfast {files}* root@{to}:/etc/holdfast/");
     steps.extend((!inventory.in_place).then_some(copy));
     steps.extend(start_steps(&dir, &inventory, &hosts, &[]));
     if old != new && inventory.masters.len() == 1 {
