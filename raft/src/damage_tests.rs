@@ -9,10 +9,11 @@ use sha2::{Digest as _, Sha256};
 use test_support::damage::{PeakAlloc, bounded, config, damaged};
 
 use crate::adapter::codec;
+use crate::hash::checksum;
 use crate::log::storage_tests::Sum;
 use crate::machine::Batch;
 use crate::snapshot::archive::Archive;
-use crate::snapshot::store::{SnapshotHeader, checksum};
+use crate::snapshot::store::SnapshotHeader;
 
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;

@@ -23,6 +23,7 @@
 //! - `snapshot`: snapshot storage, transfer and backups
 //! - `network`: gRPC between peers
 //! - `health`: the rule of progress, full disks and detection of diverged replicas
+//! - `hash`: SHA-256
 //! - `offline`: inspection, recovery and restore of a stopped master's work directory
 
 /// A `tracing` filter that disables openraft's own logging. openraft logs errors during a normal
@@ -32,6 +33,7 @@ pub const LOG_FILTER: &str = "openraft=off";
 
 pub mod adapter;
 mod apply;
+mod hash;
 mod health;
 mod lifecycle;
 mod log;

@@ -12,7 +12,7 @@ use resources::types::id::LogIndex;
 use tokio::sync::watch;
 
 use crate::adapter::env::{Disk, Environment, OpenError};
-use crate::snapshot::store::Checksum;
+use crate::hash::Checksum;
 
 /// Name of the marker file.
 const FILE: &str = "quarantine";

@@ -401,7 +401,7 @@ fn hash_of(peers: &[wire::Member]) -> Vec<u8> {
     let mut lines: Vec<String> =
         peers.iter().map(|peer| format!("{}={}\n", peer.node, peer.address)).collect();
     lines.sort_unstable();
-    crate::snapshot::store::checksum(lines.concat().as_bytes()).to_vec()
+    crate::hash::checksum(lines.concat().as_bytes()).to_vec()
 }
 
 #[cfg(test)]

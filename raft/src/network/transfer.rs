@@ -13,7 +13,6 @@ use super::server::invalid;
 use crate::adapter::codec;
 use crate::adapter::types::Vote;
 use crate::snapshot::download::SnapshotDownload;
-use crate::snapshot::store;
 use crate::snapshot::store::{SnapshotHandle, SnapshotHeader, SnapshotSource};
 
 /// Streams a snapshot from chunk `from`, reading chunks lazily. A read error ends the stream, and
@@ -52,7 +51,7 @@ pub(super) fn parts(
 
 fn read_part(handle: &SnapshotHandle, number: u64) -> io::Result<wire::SnapshotPart> {
     let data = handle.chunk(number)?;
-    let checksum = store::checksum(&data).to_vec().into();
+    let checksum = crate::hash::checksum(&data).to_vec().into();
     let chunk = wire::SnapshotChunk { number, data, checksum };
     Ok(wire::SnapshotPart { part: Some(wire::snapshot_part::Part::Chunk(chunk)) })
 }

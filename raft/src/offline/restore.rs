@@ -9,20 +9,20 @@ use std::path::{Path, PathBuf};
 use openraft::storage::RaftLogStorage;
 use proto::holdfast::raft as wire;
 use resources::types::id::MasterId;
-use sha2::{Digest as _, Sha256};
 
 use crate::adapter::env::Environment;
 use crate::adapter::runtime;
 use crate::adapter::types::{Membership, Peer, StoredMembership, Vote};
 use crate::config::Limits;
 use crate::error::StartError;
+use crate::hash::{Checksum, Sha256};
 use crate::lifecycle::bootstrap::Files;
 use crate::log::rows::IDENTITY_VERSION;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::offline::directory::WorkDir;
 use crate::snapshot::archive::Archive;
-use crate::snapshot::store::{AppliedPosition, Checksum, SnapshotStore};
+use crate::snapshot::store::{AppliedPosition, SnapshotStore};
 
 /// The target of a restore.
 #[derive(Debug, Clone)]
@@ -109,12 +109,12 @@ async fn write<M: Machine>(archive: &Archive, target: RestoreTarget) -> Result<(
 /// Derives a new lineage that is equal on all masters restored together. Masters that were not
 /// restored are rejected if they return.
 fn lineage(archive: &Archive, peers: &BTreeMap<MasterId, String>) -> u64 {
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     hash.update(archive.head.checksum);
     for (id, address) in peers {
         hash.update(format!("{id}={address}\n"));
     }
-    let hash: Checksum = hash.finalize().into();
+    let hash: Checksum = hash.finalize();
     let (number, _) = hash.split_first_chunk().expect("a hash is longer than a number");
     u64::from_be_bytes(*number).max(1)
 }

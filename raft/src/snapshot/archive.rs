@@ -12,11 +12,11 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message;
 use proto::holdfast::raft as wire;
 use resources::types::id::{LogIndex, MasterId, Term};
-use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 use crate::adapter::codec::DecodeError;
 use crate::error::ProposeError;
+use crate::hash::Sha256;
 use crate::machine::{Chunk, Machine};
 use crate::node::Node;
 use crate::snapshot::store::{
@@ -72,7 +72,7 @@ impl Archive {
     /// # Errors
     /// See [`ArchiveError`].
     pub fn read(inner: impl Read) -> Result<Self, ArchiveError> {
-        let mut inner = HashingReader { inner, hash: Sha256::new() };
+        let mut inner = HashingReader { inner, hash: Sha256::default() };
         let mut magic = [0; MAGIC.len()];
         match inner.read_exact(&mut magic) {
             Ok(()) if magic == *MAGIC => {}
@@ -253,7 +253,7 @@ impl Iterator for Export {
                         return Some(Err(error));
                     }
                 };
-                let checksum = crate::snapshot::store::checksum(&data).to_vec().into();
+                let checksum = crate::hash::checksum(&data).to_vec().into();
                 let chunk = wire::SnapshotChunk { number, data, checksum };
                 put(&mut bytes, &chunk.encode_to_vec());
                 self.next = self.chunk_or_end(number + 1);
@@ -284,7 +284,7 @@ impl<M: Machine> Node<M> {
         self.build_snapshot().await?;
         let lease = store.lease();
         let head = store.head().ok_or(ProposeError::Stopped)?;
-        let (next, hash) = (Part::Head, Sha256::new());
+        let (next, hash) = (Part::Head, Sha256::default());
         Ok(Export { head, store: store.clone(), next, hash, _lease: lease })
     }
 }

@@ -19,7 +19,8 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::adapter::env::{Disk, Environment, Executor, File, OpenError};
 use crate::adapter::types::LogId;
-use crate::snapshot::store::{Checksum, ChunkError, ChunkVerifier, SnapshotHeader};
+use crate::hash::Checksum;
+use crate::snapshot::store::{ChunkError, ChunkVerifier, SnapshotHeader};
 
 /// Name of the file in the work directory.
 const FILE: &str = "raft-snapshot.partial";
@@ -209,7 +210,7 @@ impl SnapshotDownload {
         let mut part = vec![0; length];
         current.file.read(at, &mut part)?;
         let chunk = wire::SnapshotChunk::decode(part.as_slice()).map_err(invalid)?;
-        if crate::snapshot::store::checksum(&chunk.data).as_slice() == &chunk.checksum[..] {
+        if crate::hash::checksum(&chunk.data).as_slice() == &chunk.checksum[..] {
             Ok(chunk.data)
         } else {
             Err(invalid(ChunkError::Checksum(number)))
@@ -306,7 +307,8 @@ fn part(file: &dyn File, at: u64, length: u64) -> io::Result<Option<Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::snapshot::store::{AppliedPosition, checksum};
+    use crate::hash::checksum;
+    use crate::snapshot::store::AppliedPosition;
 
     fn chunks(seed: u8) -> Vec<wire::SnapshotChunk> {
         let chunk = |number: u64| {

@@ -18,7 +18,6 @@ use proto::holdfast::raft as wire;
 use redb::{
     Database, Durability, ReadableDatabase, ReadableTable as _, TableDefinition, TableError,
 };
-use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 use tokio::time::Instant;
 
@@ -27,6 +26,7 @@ use crate::adapter::codec::DecodeError;
 use crate::adapter::env::{Environment, Executor};
 use crate::adapter::types::{LogId, Membership, SnapshotMeta, StoredMembership};
 use crate::error::StartError;
+use crate::hash::{CHECKSUM_BYTES, Checksum, Sha256, checksum};
 use crate::log::database;
 use crate::log::database::{corrupt, invalid_data, io_error};
 use crate::machine::Chunk;
@@ -36,12 +36,8 @@ const HEAD: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("snapshot_he
 const CHUNKS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("snapshot_chunks");
 const HEAD_KEY: &str = "head";
 const HEAD_VERSION: u32 = 1;
-const CHECKSUM_BYTES: usize = 32;
 /// How long a snapshot is retained so that an interrupted transfer can resume.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A SHA-256 hash.
-pub(crate) type Checksum = [u8; CHECKSUM_BYTES];
 
 /// A snapshot's log position, size and checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,10 +100,6 @@ pub(crate) fn checksum_from_bytes(bytes: &[u8]) -> Result<Checksum, DecodeError>
         .map_err(|_| DecodeError::Encoding(format!("the hash has {} bytes", bytes.len())))
 }
 
-pub(crate) fn checksum(bytes: &[u8]) -> Checksum {
-    Sha256::digest(bytes).into()
-}
-
 /// A mismatch between chunks and their header.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum ChunkError {
@@ -148,14 +140,14 @@ impl ChunkVerifier {
 
     /// Returns the SHA-256 over the checksums of the chunks added so far.
     pub(crate) fn running_checksum(&self) -> Checksum {
-        self.hasher.clone().finalize().into()
+        self.hasher.clone().finalize()
     }
 
     pub(crate) fn finish(self, head: &SnapshotHeader) -> Result<(), ChunkError> {
         if self.chunks != head.chunks {
             return Err(ChunkError::Count { expected: head.chunks, found: self.chunks });
         }
-        let overall: Checksum = self.hasher.finalize().into();
+        let overall: Checksum = self.hasher.finalize();
         if overall == head.checksum { Ok(()) } else { Err(ChunkError::OverallChecksum) }
     }
 }
@@ -326,7 +318,7 @@ impl SnapshotStore {
                 length += data.len() as u64;
             }
         }
-        let (chunks, checksum) = (verifier.chunks, verifier.hasher.finalize().into());
+        let (chunks, checksum) = (verifier.chunks, verifier.hasher.finalize());
         let head = SnapshotHeader { position, chunks, checksum, length };
         {
             let mut heads = transaction.open_table(HEAD).map_err(io_error)?;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::adapter::env::{Disk, File, OpenError};
-use crate::snapshot::store::Checksum;
+use crate::hash::Checksum;
 
 /// Files in the ring.
 const FILE_COUNT: usize = 8;

@@ -18,14 +18,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use resources::types::id::LogIndex;
 use serde::de::DeserializeOwned;
-use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
 use self::files::{Files, Frame, Slot};
 use crate::adapter::codec;
 use crate::adapter::env::{Environment, Executor};
+use crate::hash::{Checksum, Sha256};
 use crate::machine::Batch;
-use crate::snapshot::store::Checksum;
 
 /// Interval of the background writes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
@@ -101,11 +100,11 @@ pub struct AuditRange {
 /// Returns the digest after an entry: SHA-256 over the previous digest, the encoded batch and the
 /// encoded responses. It is equal on all replicas at the same index, and is stored in snapshots.
 pub(crate) fn chain_digest(previous: &Checksum, batch: &[u8], responses: &[u8]) -> Checksum {
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     hash.update(previous);
     hash.update(batch);
     hash.update(responses);
-    hash.finalize().into()
+    hash.finalize()
 }
 
 impl AuditLog {

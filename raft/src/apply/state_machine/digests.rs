@@ -4,17 +4,17 @@
 use std::io;
 
 use openraft::RaftLogReader;
-use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
 
 use resources::types::id::LogIndex;
 
 use super::{AppliedState, PanicGuard, StateMachine, index_of};
 use crate::adapter::types::LogId;
+use crate::hash::{Checksum, Sha256};
 use crate::health::quarantine::{Divergence, Quarantine};
 use crate::log::store::LogStore;
 use crate::machine::{Chunk, Machine};
-use crate::snapshot::store::{AppliedPosition, Checksum, SnapshotHandle};
+use crate::snapshot::store::{AppliedPosition, SnapshotHandle};
 
 /// A snapshot of the state at one entry.
 pub(crate) struct CapturedState<M: Machine> {
@@ -175,10 +175,10 @@ impl<M: Machine> StateMachine<M> {
 }
 
 fn state_digest<M: Machine>(snapshot: &M::Snapshot) -> Checksum {
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     for Chunk(bytes) in M::chunks(snapshot) {
         hash.update((bytes.len() as u64).to_be_bytes());
         hash.update(&bytes);
     }
-    hash.finalize().into()
+    hash.finalize()
 }

@@ -30,12 +30,11 @@ use crate::apply::audit_log::AuditLog;
 use crate::apply::worker::{Worker, lock_for_read};
 use crate::apply::{audit_log, levels};
 use crate::error::{FatalError, StartError};
+use crate::hash::Checksum;
 use crate::health::quarantine::Quarantine;
 use crate::log::database::corrupt;
 use crate::machine::{AppliedBatch, Chunk, Machine};
-use crate::snapshot::store::{
-    AppliedPosition, Checksum, SnapshotHandle, SnapshotSource, SnapshotStore,
-};
+use crate::snapshot::store::{AppliedPosition, SnapshotHandle, SnapshotSource, SnapshotStore};
 
 pub(crate) use digests::{Capture, Digests};
 
