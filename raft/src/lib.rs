@@ -63,7 +63,7 @@ pub use error::{ClusterIdError, FatalError, ProposeError, StartError, Wiped};
 pub use health::divergence::ComparisonStats;
 pub use health::quarantine::Divergence;
 pub use leadership::Leadership;
-pub use machine::{AppliedBatch, Batch, Chunk, Committed, CorruptSnapshot, Machine};
+pub use machine::{AppliedBatch, Batch, Chunk, Committed, CorruptSnapshot, Machine, Section};
 pub use membership::{Member, MemberChange, MembershipError, PeerProbe, Role};
 pub use network::MemberCallHandler;
 pub use node::Node;

@@ -67,6 +67,11 @@ pub trait Machine: Default + Send + Sync + 'static {
     /// each chunk holds at most [`CHUNK_BYTES_MAX`] bytes.
     fn chunks(snapshot: &Self::Snapshot) -> impl Iterator<Item = Chunk>;
 
+    /// Returns the same chunks in sections, so that unchanged ones need not be encoded again.
+    fn sections(snapshot: &Self::Snapshot) -> impl Iterator<Item = Section<'_>> {
+        std::iter::once(Section::of(Self::chunks(snapshot)))
+    }
+
     /// Rebuilds the state from its chunks.
     ///
     /// # Errors
@@ -88,6 +93,22 @@ pub struct Batch<C> {
 /// A piece of a snapshot, at most [`CHUNK_BYTES_MAX`] bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk(pub Vec<u8>);
+
+/// Consecutive chunks of a snapshot, which are encoded on demand.
+pub struct Section<'a> {
+    /// Sections with the same id have the same chunks in all snapshots of one machine value. Only
+    /// these may be skipped, and the others are read in order.
+    pub id: Option<u64>,
+    /// The chunks.
+    pub chunks: Box<dyn Iterator<Item = Chunk> + 'a>,
+}
+
+impl<'a> Section<'a> {
+    /// Creates a section without an id.
+    pub fn of(chunks: impl Iterator<Item = Chunk> + 'a) -> Self {
+        Self { id: None, chunks: Box::new(chunks) }
+    }
+}
 
 /// A snapshot that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

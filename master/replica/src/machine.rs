@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use agent_protocol::account::Accounts;
-use raft::{Batch, Chunk, CorruptSnapshot, Machine};
+use raft::{Batch, Chunk, CorruptSnapshot, Machine, Section};
 use resources::types::id::{LogIndex, Term};
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
@@ -137,6 +137,11 @@ impl Machine for Replica {
 
     fn chunks(snapshot: &StateSnapshot) -> impl Iterator<Item = Chunk> {
         codec::chunks(snapshot).map(Chunk)
+    }
+
+    fn sections(snapshot: &StateSnapshot) -> impl Iterator<Item = Section<'_>> {
+        let sections = codec::sections(snapshot).into_iter();
+        sections.map(|it| Section { id: it.id, chunks: Box::new(it.chunks.map(Chunk)) })
     }
 
     fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {

@@ -107,17 +107,17 @@ impl State {
     }
     /// Returns pending and recently settled operations by id, excluding launches.
     pub fn operations(&self) -> impl Iterator<Item = &OperationRecord> {
-        self.operations.by_id.values().map(Arc::as_ref)
+        self.operations.records.values().map(Arc::as_ref)
     }
     /// Looks up an operation by id.
     #[must_use]
     pub fn operation(&self, id: &OperationId) -> Option<&OperationRecord> {
-        self.operations.by_id.get(id).map(Arc::as_ref)
+        self.operations.records.get(id).map(Arc::as_ref)
     }
     /// Like `operation`, but returns a handle that outlives later changes to the state.
     #[must_use]
     pub fn shared_operation(&self, id: &OperationId) -> Option<Arc<OperationRecord>> {
-        self.operations.by_id.get(id).cloned()
+        self.operations.records.get(id).cloned()
     }
     /// Returns the retained transactions, by id.
     pub fn transactions(&self) -> impl Iterator<Item = &TransactionRecord> {

@@ -28,13 +28,9 @@ pub fn unclaimed_and_owed(state: &State, role: &Role, name: &str) -> (Scalar, Sc
     (sums.unclaimed.get(name), sums.owed_to_others(role, name))
 }
 
-/// Adds a settled operation, and evicts none.
+/// Adds or replaces a settled operation, and evicts none.
 pub fn push_settled(state: &mut State, record: OperationRecord) {
-    state.operations.settled.insert(state.operations.settled_next, record.operation_id.clone());
-    state.operations.by_id.insert(record.operation_id.clone(), Arc::new(record));
-    state.operations.settled_next += 1;
-}
-
-pub fn settled_len(state: &State) -> usize {
-    state.operations.settled.len()
+    let id = record.operation_id.clone();
+    state.operations.records.put(Arc::new(record));
+    state.operations.records.make_evictable(id);
 }

@@ -21,8 +21,8 @@ use crate::apply::audit_log::AuditLog;
 use crate::apply::state_machine::StateMachine;
 use crate::config::Limits;
 use crate::log::store::LogStore;
-use crate::machine::{Batch, Chunk, CorruptSnapshot, Machine};
-use crate::snapshot::store::{AppliedPosition, SnapshotStore};
+use crate::machine::{Batch, Chunk, CorruptSnapshot, Machine, Section};
+use crate::snapshot::store::{AppliedPosition, SnapshotStore, StoredSections};
 
 /// A machine that sums numbers.
 #[derive(Default)]
@@ -282,6 +282,33 @@ async fn chunks_of_a_replaced_snapshot_are_not_served() {
     snapshots.close().unwrap();
     drop(snapshots);
     assert_eq!(open_snapshots(&dir).head(), Some(second));
+}
+
+/// Returns a section of one chunk. Without a text, it must not be encoded.
+pub(crate) fn section(id: Option<u64>, text: Option<&'static str>) -> Section<'static> {
+    let chunk = std::iter::once_with(move || Chunk(text.expect("the section is known").into()));
+    Section { id, chunks: Box::new(chunk) }
+}
+
+#[tokio::test]
+async fn stored_sections_are_copied_unless_their_rows_have_changed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (snapshots, mut stored) = (open_snapshots(&dir), StoredSections::new());
+    let position = |index| AppliedPosition { last: Some(id(index)), ..AppliedPosition::default() };
+    let mut build = |index, sections: Vec<Section<'_>>| {
+        let head = snapshots.advance(position(index), sections.into_iter(), &mut stored).unwrap();
+        let chunks = (0..head.chunks).flat_map(|number| snapshots.chunk(&head, number).unwrap());
+        (String::from_utf8(chunks.collect()).unwrap(), head.checksum, head.length)
+    };
+    let (one, two) = (Some(1), Some(2));
+    build(1, vec![section(None, Some("a")), section(one, Some("b")), section(two, Some("c"))]);
+    let copied = build(2, vec![section(two, None), section(None, Some("d"))]);
+    assert_eq!(build(3, vec![section(two, None), section(None, Some("d"))]), copied);
+
+    // The row that held the section now has other bytes, as after damage.
+    snapshots.replace(position(4), [Chunk("x".into())].into_iter()).unwrap();
+    assert_eq!(build(5, vec![section(two, Some("c")), section(None, Some("d"))]), copied);
+    assert_eq!(copied.0, "cd");
 }
 
 /// Bytes written by a released version must always decode.

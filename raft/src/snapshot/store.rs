@@ -5,6 +5,7 @@
 //! `snapshot_chunks` maps a chunk's number (u64, from 0) to its SHA-256 (32 bytes) followed by its
 //! data.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use proto::holdfast::raft as wire;
 use redb::{
-    Database, Durability, ReadableDatabase, ReadableTable as _, TableDefinition, TableError,
+    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable as _, TableDefinition,
+    TableError,
 };
 use thiserror::Error;
 use tokio::time::Instant;
@@ -29,7 +31,7 @@ use crate::error::StartError;
 use crate::hash::{CHECKSUM_BYTES, Checksum, Sha256, checksum};
 use crate::log::database;
 use crate::log::database::{corrupt, invalid_data, io_error};
-use crate::machine::Chunk;
+use crate::machine::{Chunk, Section};
 use crate::snapshot::download::SnapshotDownload;
 
 const HEAD: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("snapshot_head");
@@ -38,6 +40,10 @@ const HEAD_KEY: &str = "head";
 const HEAD_VERSION: u32 = 1;
 /// How long a snapshot is retained so that an interrupted transfer can resume.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The sections of the last snapshot that one machine has built, by id. Each chunk has its number
+/// and the CRC-32 of its row.
+pub(crate) type StoredSections = BTreeMap<u64, Vec<(u64, u32)>>;
 
 /// A snapshot's log position, size and checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -271,14 +277,15 @@ impl SnapshotStore {
     /// Stores a snapshot of the local state if it is newer than the stored one, and returns the
     /// header that is stored afterwards. The leader's snapshot may have arrived during the build,
     /// and the log may be purged up to it.
-    pub(crate) fn advance(
+    pub(crate) fn advance<'a>(
         &self,
         position: AppliedPosition,
-        chunks: impl Iterator<Item = Chunk>,
+        sections: impl Iterator<Item = Section<'a>>,
+        stored: &mut StoredSections,
     ) -> io::Result<SnapshotHeader> {
         let _writing = self.writing.lock();
         let kept = self.head().filter(|head| head.position.last >= position.last);
-        kept.map_or_else(|| self.replace(position, chunks), Ok)
+        kept.map_or_else(|| self.write(position, sections, stored), Ok)
     }
 
     /// Like [`Self::advance`], for the leader's snapshot. It also replaces one at the same
@@ -300,6 +307,17 @@ impl SnapshotStore {
         position: AppliedPosition,
         chunks: impl Iterator<Item = Chunk>,
     ) -> io::Result<SnapshotHeader> {
+        self.write(position, std::iter::once(Section::of(chunks)), &mut StoredSections::new())
+    }
+
+    /// Writes a snapshot. The sections in `stored` are copied from the previous one with their
+    /// checksums, and so are neither encoded nor hashed.
+    fn write<'a>(
+        &self,
+        position: AppliedPosition,
+        sections: impl Iterator<Item = Section<'a>>,
+        stored: &mut StoredSections,
+    ) -> io::Result<SnapshotHeader> {
         let guard = self.database.read();
         let database = guard.as_ref().ok_or_else(closed)?;
         let mut transaction = database.begin_write().map_err(io_error)?;
@@ -308,14 +326,24 @@ impl SnapshotStore {
         let mut length = 0;
         transaction.delete_table(CHUNKS).map_err(io_error)?;
         {
-            let mut rows = transaction.open_table(CHUNKS).map_err(io_error)?;
-            for Chunk(data) in chunks {
-                let sum = checksum(&data);
-                let mut row = sum.to_vec();
-                row.extend_from_slice(&data);
-                rows.insert(verifier.chunks, row.as_slice()).map_err(io_error)?;
-                verifier.add_checksum(&sum);
-                length += data.len() as u64;
+            let (earlier, previous) = (std::mem::take(stored), database.begin_read());
+            let previous = previous.map_err(io_error)?.open_table(CHUNKS).ok();
+            let mut table = transaction.open_table(CHUNKS).map_err(io_error)?;
+            for Section { id, chunks } in sections {
+                let known = id.and_then(|id| earlier.get(&id)).zip(previous.as_ref());
+                let kept = known.and_then(|(rows, table)| read_intact(table, rows));
+                let encoded = kept.is_none().then_some(chunks).into_iter().flatten();
+                let encoded = encoded.map(|Chunk(data)| [&checksum(&data)[..], &data].concat());
+                for row in kept.into_iter().flatten().chain(encoded) {
+                    let (number, (sum, data)) =
+                        (verifier.chunks, row.split_first_chunk().expect("a row has a checksum"));
+                    table.insert(number, row.as_slice()).map_err(io_error)?;
+                    if let Some(id) = id {
+                        stored.entry(id).or_default().push((number, crc32fast::hash(&row)));
+                    }
+                    verifier.add_checksum(sum);
+                    length += data.len() as u64;
+                }
             }
         }
         let (chunks, checksum) = (verifier.chunks, verifier.hasher.finalize());
@@ -354,6 +382,16 @@ impl SnapshotStore {
             None => Ok(()),
         }
     }
+}
+
+/// Reads the rows of a section, unless one has changed. A copy would carry damage into every later
+/// snapshot, whereas encoding the section again repairs it.
+fn read_intact(table: &ReadOnlyTable<u64, &[u8]>, rows: &[(u64, u32)]) -> Option<Vec<Vec<u8>>> {
+    let read = |(number, crc): &(u64, u32)| {
+        let row = table.get(number).ok()??;
+        (crc32fast::hash(row.value()) == *crc).then(|| row.value().to_vec())
+    };
+    rows.iter().map(read).collect()
 }
 
 fn closed() -> io::Error {

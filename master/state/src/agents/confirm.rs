@@ -243,7 +243,7 @@ impl State {
         mut record: Arc<OperationRecord>,
         wall: Timestamp,
     ) -> Arc<OperationRecord> {
-        if let Some(stored) = self.operations.by_id.get_mut(&record.operation_id)
+        if let Some(stored) = self.operations.records.get_mut(&record.operation_id)
             && Arc::ptr_eq(stored, &record)
         {
             // Drop the extra reference, or `make_mut` would copy the record.

@@ -414,7 +414,7 @@ impl State {
         for record in agent.pending.values() {
             let record = Arc::new(OperationRecord { agent_id: new.clone(), ..(**record).clone() });
             if !record.is_launch() {
-                self.operations.by_id.insert(record.operation_id.clone(), Arc::clone(&record));
+                self.operations.records.put(Arc::clone(&record));
             }
             renamed.insert(record.seq, record);
         }

@@ -115,7 +115,7 @@ impl Reader {
             }
             Row::Settled { number, record } => {
                 self.finish_agent()?;
-                self.read_settled(number, record).ok_or(out_of_place)?;
+                self.state.operations.records.restore(number, record).ok_or(out_of_place)?;
             }
             Row::Transaction(record) => {
                 self.finish_agent()?;
@@ -294,22 +294,9 @@ impl Reader {
         state.cluster.elections = head.elections;
         state.cluster.member_change_count = head.member_changes_made;
         state.frameworks.next_number = head.frameworks_made;
-        state.operations.settled_next = head.settled_next;
+        state.operations.records.next_number = head.settled_next;
         state.operations.keys.set_next_number(head.keys_next);
         Ok(())
-    }
-
-    /// Adds a settled operation. Returns `None` if its number is already taken.
-    fn read_settled(&mut self, number: u64, record: Arc<OperationRecord>) -> Option<()> {
-        if self.state.operations.settled.contains_key(&number) {
-            return None;
-        }
-        let id = record.operation_id.clone();
-        self.state.operations.settled.insert(number, id.clone());
-        if self.state.operations.by_id.get(&id).is_none() {
-            self.state.operations.by_id.insert(id, record);
-        }
-        Some(())
     }
 
     fn read_transaction(&mut self, mut record: TransactionRecord) {
@@ -333,7 +320,7 @@ impl Reader {
             return Err(duplicate_agent(agent.id));
         }
         for record in agent.pending.values().filter(|record| !record.is_launch()) {
-            self.state.operations.by_id.insert(record.operation_id.clone(), Arc::clone(record));
+            self.state.operations.records.put(Arc::clone(record));
         }
         let (id, checkpoint_id) = (agent.id.clone(), agent.checkpoint_id.clone());
         self.state.agents.by_checkpoint.insert(checkpoint_id, id.clone());

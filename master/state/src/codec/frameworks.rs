@@ -116,9 +116,8 @@ impl FrameworkReader {
             },
             Row::Unacknowledged(record) => {
                 let Some((_, framework)) = &self.current else { return Ok(false) };
-                let id = record.operation_id.clone();
-                self.unacknowledged.push((framework.id.clone(), id.clone()));
-                state.operations.by_id.insert(id, Arc::new(*record));
+                self.unacknowledged.push((framework.id.clone(), record.operation_id.clone()));
+                state.operations.records.put(Arc::new(*record));
             }
             Row::Head(_)
             | Row::Agent(_)
@@ -192,9 +191,7 @@ impl FrameworkReader {
             Arc::make_mut(framework).add_agent_ref(&agent_id);
         }
         let named: Vec<_> = state
-            .operations
-            .by_id
-            .values()
+            .operations()
             .filter(|record| !record.is_acknowledged)
             .filter_map(|record| {
                 let names = (record.framework_operation_id.clone()?, record.operation_id.clone());

@@ -5,6 +5,7 @@
 //! - `decode.rs`: validates rows and rebuilds the state
 //! - `frameworks.rs`: rows of frameworks and tasks
 //! - `ownership.rs`: rows of owners, leases and purge claims
+//! - `sections.rs`: packs the rows into chunks
 //!
 //! Rows appear in this order, under their serialized names:
 //!
@@ -34,6 +35,7 @@
 mod decode;
 mod frameworks;
 mod ownership;
+mod sections;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,11 +84,12 @@ use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
 use super::values::{DeclaredPlacement, PlacementKey};
-use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
+use super::{Alarm, LEVEL, LeaderRecord, State};
 
 pub use self::decode::from_chunks;
 use self::frameworks::FrameworkRow;
 use self::ownership::OwnershipRow;
+pub use self::sections::{Section, chunks, sections, serializable_rows};
 pub use crate::values::encoded_bytes;
 
 /// Maximum size of a chunk. Every row fits, because command sizes are limited.
@@ -305,58 +308,6 @@ struct GoneRow {
     at: Timestamp,
 }
 
-/// Returns the rows of a snapshot, for inspection.
-pub fn serializable_rows(snapshot: &StateSnapshot) -> impl Iterator<Item = impl Serialize> + '_ {
-    rows(snapshot)
-}
-
-/// Encodes a snapshot lazily, one chunk at a time.
-pub fn chunks(snapshot: &StateSnapshot) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
-    // Without the box, the encoders of all rows would be compiled in each caller's crate.
-    Box::new(Chunks { rows: rows(snapshot), count: 0, overflow: Vec::new(), is_ended: false })
-}
-
-struct Chunks<I: Iterator<Item = Row>> {
-    rows: I,
-    count: u64,
-    /// The encoded row that did not fit into the previous chunk.
-    overflow: Vec<u8>,
-    is_ended: bool,
-}
-
-impl<I: Iterator<Item = Row>> Chunks<I> {
-    fn next_row(&mut self) -> Option<Row> {
-        match self.rows.next() {
-            Some(row) => {
-                self.count += 1;
-                Some(row)
-            }
-            None if self.is_ended => None,
-            None => {
-                self.is_ended = true;
-                Some(Row::End { rows: self.count })
-            }
-        }
-    }
-}
-
-impl<I: Iterator<Item = Row>> Iterator for Chunks<I> {
-    type Item = Vec<u8>;
-
-    fn next(&mut self) -> Option<Vec<u8>> {
-        let mut chunk = std::mem::take(&mut self.overflow);
-        while let Some(row) = self.next_row() {
-            let start = chunk.len();
-            msgpack::append(&mut chunk, &row);
-            if start > 0 && chunk.len() > CHUNK_BYTES_MAX {
-                self.overflow = chunk.split_off(start);
-                break;
-            }
-        }
-        (!chunk.is_empty()).then_some(chunk)
-    }
-}
-
 fn head(state: &State) -> Head {
     Head {
         version: VERSION,
@@ -372,7 +323,7 @@ fn head(state: &State) -> Head {
         leader: state.leader.clone(),
         masters: state.masters.clone(),
         agents_made: state.agents.next_number,
-        settled_next: state.operations.settled_next,
+        settled_next: state.operations.records.next_number,
         keys_next: state.operations.keys.next_number(),
         frameworks_made: state.frameworks.next_number,
         member_changes_made: state.cluster.member_change_count,
@@ -383,11 +334,13 @@ fn head(state: &State) -> Head {
     }
 }
 
-fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
-    let settled = state.operations.settled.iter().filter_map(|(number, id)| {
-        let record = Arc::clone(state.operations.by_id.get(id)?);
-        Some(Row::Settled { number: *number, record })
-    });
+/// Returns the rows before the settled operations.
+fn first_rows(state: &State) -> impl Iterator<Item = Row> + '_ {
+    std::iter::once(Row::Head(Box::new(head(state)))).chain(state.agents().flat_map(agent_rows))
+}
+
+/// Returns the rows after the settled operations, without `End`.
+fn last_rows(state: &State) -> impl Iterator<Item = Row> + '_ {
     let transactions = state.transactions().map(|t| Row::Transaction(Box::new(t.clone())));
     let keys = state.operations.keys.iter().map(|entry| Row::Key(Box::new(entry.clone())));
     let quotas = state.quotas().map(|(role, quota)| {
@@ -403,10 +356,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         Row::Forgotten { checkpoint_id, forgotten }
     });
     let placements = state.reservations.placements.iter();
-    std::iter::once(Row::Head(Box::new(head(state))))
-        .chain(state.agents().flat_map(agent_rows))
-        .chain(settled)
-        .chain(transactions)
+    transactions
         .chain(keys)
         .chain(state.moves().map(|job| Row::Move(Box::new(job.clone()))))
         .chain(state.addons.moves.drains.values().cloned().map(Row::Drain))

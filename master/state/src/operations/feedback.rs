@@ -11,9 +11,7 @@ use resources::types::id::{AgentId, FrameworkId, OperationId, UpdateId};
 
 use super::{OperationRecord, OperationState};
 use crate::State;
-use crate::command::{
-    Change, Effect, FeedbackState, Message, Notice, OperationStatus, Response, limits,
-};
+use crate::command::{Change, Effect, FeedbackState, Message, Notice, OperationStatus, Response};
 use crate::frameworks::Framework;
 use crate::frameworks::tasks::{Process, TaskName};
 
@@ -64,7 +62,7 @@ impl State {
             let id = record.operation_id.clone();
             effects.push(Effect::Change(Change::OperationSettled(id.clone(), record.state)));
             effects.extend(self.settle_member(&record));
-            self.store_record(&record);
+            self.operations.records.put(Arc::clone(&record));
             match self.awaited_status(&record) {
                 Some((framework_id, status)) => {
                     if status.uuid.is_none() {
@@ -81,15 +79,6 @@ impl State {
         }
         effects.extend(changed.into_iter().map(Effect::CapacityChanged));
         crate::frameworks::tasks::dedup_capacity_changes(effects)
-    }
-
-    /// Inserts or replaces an operation's record.
-    fn store_record(&mut self, record: &Arc<OperationRecord>) {
-        match self.operations.by_id.get_mut(&record.operation_id) {
-            Some(stored) if Arc::ptr_eq(stored, record) => {}
-            Some(stored) => stored.clone_from(record),
-            None => self.operations.by_id.insert(record.operation_id.clone(), Arc::clone(record)),
-        }
     }
 
     /// Frees a framework-assigned operation id for reuse.
@@ -117,16 +106,9 @@ impl State {
 
     /// Makes a settled operation evictable, and evicts the oldest beyond the limit.
     fn make_evictable(&mut self, id: OperationId) {
-        self.operations.settled.insert(self.operations.settled_next, id);
-        self.operations.settled_next += 1;
-        while self.operations.settled.len() > limits::SETTLED_OPERATIONS_MAX {
-            let (number, id) = self.operations.settled.first().expect("longer than the limit");
-            let (number, id) = (*number, id.clone());
-            self.operations.settled.remove(&number);
-            if let Some(record) = self.operations.by_id.get(&id).cloned() {
-                self.operations.by_id.remove(&id);
-                self.evict_member(&record);
-            }
+        self.operations.records.make_evictable(id);
+        while let Some(record) = self.operations.records.evict() {
+            self.evict_member(&record);
         }
     }
 
@@ -160,7 +142,7 @@ impl State {
     }
 
     fn mark_acknowledged(&mut self, id: &OperationId) {
-        let Some(record) = self.operations.by_id.get_mut(id) else { return };
+        let Some(record) = self.operations.records.get_mut(id) else { return };
         Arc::make_mut(record).is_acknowledged = true;
         let record = Arc::clone(record);
         // Keep the agent's pending order identical to the record.

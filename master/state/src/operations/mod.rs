@@ -2,6 +2,7 @@
 //! once and becomes that agent's next order. It stays pending until the agent confirms it, and its
 //! record is then retained for queries, up to `limits::SETTLED_OPERATIONS_MAX`.
 //!
+//! - `table.rs`: the records
 //! - `checks.rs`: validation against an agent
 //! - `transactions.rs`: several operations committed atomically
 //! - `dry_run.rs`, `explain.rs`: the same checks without a change
@@ -13,17 +14,18 @@ pub mod dry_run;
 pub mod explain;
 mod feedback;
 pub mod idempotency;
+pub(crate) mod table;
 pub mod transactions;
 
 use std::sync::Arc;
 
 use resources::containers::persistent::PersistentMap;
-use resources::containers::trie::Trie;
 use resources::operation::Operation;
 use resources::operation::conversion::ConversionError;
 use resources::types::id::{AgentId, OperationId, Principal};
 
 use self::idempotency::KeyTable;
+use self::table::OperationTable;
 use self::transactions::{TransactionId, TransactionRecord};
 use super::agents::Agent;
 use super::command::rejection::Rejection;
@@ -37,12 +39,8 @@ pub use crate::values::{OperationState, name};
 /// The fields of the state that this folder owns.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Operations {
-    /// Pending and recently settled operations.
-    pub(crate) by_id: Trie<OperationId, Arc<OperationRecord>>,
-    /// Settled operations, oldest first.
-    pub(crate) settled: Trie<u64, OperationId>,
-    pub(crate) settled_next: u64,
-    /// Transactions that still have an operation in `by_id`.
+    pub(crate) records: OperationTable,
+    /// Transactions that still have an operation in `records`.
     pub(crate) transactions: PersistentMap<TransactionId, Arc<TransactionRecord>>,
     pub(crate) keys: KeyTable,
 }
@@ -125,7 +123,7 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         self.check_team_quota(principal, [operation])?;
         let older = self.copies_orphaned_by(agent_id, operation);
-        let is_taken = self.operations.by_id.contains_key(operation_id);
+        let is_taken = self.operations.records.get(operation_id).is_some();
         let agent = self
             .agents
             .by_id
@@ -146,7 +144,7 @@ impl State {
         let record = accepted.map_err(|rejection| self.with_blocking_tasks(rejection))?;
         self.extend_trash(now, older);
         let order = Effect::Order(Arc::clone(&record));
-        self.operations.by_id.insert(operation_id.clone(), record);
+        self.operations.records.insert_new(record);
         let response = Response::Accepted {
             operation_id: operation_id.clone(),
             agent_id: agent_id.clone(),

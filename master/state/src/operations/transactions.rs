@@ -227,7 +227,7 @@ impl State {
         let operation_ids: Vec<OperationId> =
             records.iter().map(|record| record.operation_id.clone()).collect();
         for record in records {
-            self.operations.by_id.insert(record.operation_id.clone(), record);
+            self.operations.records.put(record);
         }
         let count = operation_ids.len() as u64;
         let record = TransactionRecord {

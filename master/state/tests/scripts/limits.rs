@@ -90,8 +90,43 @@ fn settled_operations_are_bounded() {
     log.confirm(4);
     assert!(!is_known(&log, "1-1.2") && is_known(&log, "0-0") && is_known(&log, "1-3"));
     assert_eq!(state(&log), None);
-    assert_eq!(testing::settled_len(&log.state), limits::SETTLED_OPERATIONS_MAX);
     assert_eq!(log.state.operations().count(), limits::SETTLED_OPERATIONS_MAX);
+}
+
+/// A caller may keep the chunks of a section instead of encoding it again, so an id must never
+/// name other bytes.
+#[test]
+fn full_blocks_of_settled_operations_keep_their_id_and_bytes() {
+    let mut log = Log::new(plain("cpus:4"));
+    log.apply(operate("1-1", reserve("cpus:1")));
+    log.confirm(1);
+    let record = log.state.operation(&operation_id("1-1")).unwrap().clone();
+    let settle = |log: &mut Log, numbers: std::ops::Range<u32>| {
+        for operation_id in numbers.map(|it| operation_id(format!("0-{it}"))) {
+            testing::push_settled(
+                &mut log.state,
+                OperationRecord { operation_id, ..record.clone() },
+            );
+        }
+    };
+    let blocks = |log: &Log| -> BTreeMap<u64, Vec<Vec<u8>>> {
+        let snapshot = log.state.snapshot();
+        let sections = codec::sections(&snapshot).into_iter();
+        sections.filter_map(|it| Some((it.id?, it.chunks.collect()))).collect()
+    };
+    settle(&mut log, 0..3_000);
+    let before = blocks(&log);
+    settle(&mut log, 3_000..4_500);
+    let after = blocks(&log);
+    assert!(before.keys().eq(&[1]) && after.keys().eq(&[1, 2, 3]));
+    assert_eq!(before[&1], after[&1]);
+
+    let chunks: Vec<_> = codec::chunks(&log.state.snapshot()).collect();
+    let decoded = codec::from_chunks(chunks.iter().cloned()).unwrap();
+    assert!(decoded == log.state && codec::chunks(&decoded.snapshot()).eq(chunks));
+
+    settle(&mut log, 2_000..2_001);
+    assert!(blocks(&log).is_empty(), "a record of block 1 was replaced");
 }
 
 /// Stored responses are limited by total size as well as by count.

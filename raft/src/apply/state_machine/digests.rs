@@ -1,10 +1,15 @@
 //! Captures the state at a given index, computes its digests, and quarantines and rebuilds a
 //! diverged state.
 
+use std::collections::BTreeMap;
+use std::hash::Hasher as _;
 use std::io;
+use std::sync::Arc;
 
 use openraft::RaftLogReader;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use twox_hash::XxHash64;
 
 use resources::types::id::LogIndex;
 
@@ -13,13 +18,22 @@ use crate::adapter::types::LogId;
 use crate::hash::{Checksum, Sha256};
 use crate::health::quarantine::{Divergence, Quarantine};
 use crate::log::store::LogStore;
-use crate::machine::{Chunk, Machine};
-use crate::snapshot::store::{AppliedPosition, SnapshotHandle};
+use crate::machine::{Chunk, Machine, Section};
+use crate::snapshot::store::{AppliedPosition, SnapshotHandle, StoredSections};
 
 /// A snapshot of the state at one entry.
 pub(crate) struct CapturedState<M: Machine> {
     pub(super) position: AppliedPosition,
     pub(super) snapshot: M::Snapshot,
+    pub(super) sections: Arc<SectionCache>,
+}
+
+/// The results of the last snapshot and the last state digest for the sections that have an id.
+/// Ids are valid for one machine value, so a new state starts with an empty cache.
+#[derive(Default)]
+pub(super) struct SectionCache {
+    pub(super) stored: Mutex<StoredSections>,
+    hashes: Mutex<BTreeMap<u64, u64>>,
 }
 
 /// The result of requesting a snapshot at an index.
@@ -43,7 +57,7 @@ pub(crate) struct Digests {
     pub(crate) log_id: LogId,
     /// The digest chain over all batches and responses.
     pub(crate) chain: Checksum,
-    /// SHA-256 of the serialized state.
+    /// A hash of the serialized state.
     pub(crate) state: Checksum,
 }
 
@@ -61,7 +75,8 @@ impl Digests {
 
 impl<M: Machine> AppliedState<M> {
     pub(super) fn capture_now(&self) -> CapturedState<M> {
-        CapturedState { position: self.position.clone(), snapshot: self.machine.snapshot() }
+        let (position, sections) = (self.position.clone(), self.sections.clone());
+        CapturedState { position, snapshot: self.machine.snapshot(), sections }
     }
 
     fn capture(&mut self, index: LogIndex) -> Capture<M> {
@@ -102,15 +117,19 @@ impl<M: Machine> StateMachine<M> {
 
     /// Computes the digests of a captured state in a blocking thread.
     pub(crate) async fn digests(&self, captured: CapturedState<M>) -> io::Result<Option<Digests>> {
-        let CapturedState { position, snapshot } = captured;
+        let CapturedState { position, snapshot, sections } = captured;
         let Some(log_id) = position.last else { return Ok(None) };
-        let state = self.blocking(move || state_digest::<M>(&snapshot)).await?;
+        let state = self
+            .blocking(move || state_digest(M::sections(&snapshot), &mut sections.hashes.lock()))
+            .await?;
         Ok(Some(Digests { log_id, chain: position.digest, state }))
     }
 
     /// Modifies the machine outside the log, for fault injection.
     pub(crate) fn corrupt(&self, fault: impl FnOnce(&mut M)) {
-        fault(&mut self.shared.state.lock().machine);
+        let mut state = self.shared.state.lock();
+        fault(&mut state.machine);
+        state.sections = Arc::default();
     }
 
     /// Quarantines the state: stops applying entries and closes the sink.
@@ -174,11 +193,43 @@ impl<M: Machine> StateMachine<M> {
     }
 }
 
-fn state_digest<M: Machine>(snapshot: &M::Snapshot) -> Checksum {
-    let mut hash = Sha256::default();
-    for Chunk(bytes) in M::chunks(snapshot) {
-        hash.update((bytes.len() as u64).to_be_bytes());
-        hash.update(&bytes);
+/// Returns the SHA-256 over a hash of each section, and encodes only the sections that `known`
+/// lacks. Masters trust each other and store no state digest, so the inner hash need not be
+/// cryptographic.
+fn state_digest<'a>(
+    sections: impl Iterator<Item = Section<'a>>,
+    known: &mut BTreeMap<u64, u64>,
+) -> Checksum {
+    let (earlier, mut digest) = (std::mem::take(known), Sha256::default());
+    for Section { id, chunks } in sections {
+        let hash = id.and_then(|id| earlier.get(&id).copied()).unwrap_or_else(|| {
+            let mut hasher = XxHash64::default();
+            chunks.for_each(|Chunk(bytes)| hasher.write(&bytes));
+            hasher.finish()
+        });
+        known.extend(id.map(|id| (id, hash)));
+        digest.update(hash.to_be_bytes());
     }
-    hash.finalize()
+    digest.finalize()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::storage_tests::section;
+
+    #[test]
+    fn known_sections_are_not_encoded_and_give_the_same_digest() {
+        let digest = |sections: [Section<'_>; 2], known: &mut BTreeMap<u64, u64>| {
+            state_digest(sections.into_iter(), known)
+        };
+        let mut known = BTreeMap::new();
+        let first = digest([section(None, Some("a")), section(Some(1), Some("b"))], &mut known);
+        assert_eq!(digest([section(None, Some("a")), section(Some(1), None)], &mut known), first);
+        assert_ne!(digest([section(None, Some("c")), section(Some(1), None)], &mut known), first);
+        let diverged = [section(None, Some("a")), section(Some(1), Some("c"))];
+        assert_ne!(digest(diverged, &mut BTreeMap::new()), first);
+        digest([section(None, Some("a")), section(Some(2), Some("b"))], &mut known);
+        assert!(known.keys().eq(&[2]));
+    }
 }

@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 
 use resources::types::id::LogIndex;
 
-use self::digests::CapturedState;
+use self::digests::{CapturedState, SectionCache};
 use crate::adapter::env::{Environment, Executor, FatalHook};
 use crate::adapter::types::{
     CommittedLeaderId, Entry, LogId, Membership, SnapshotMeta, StoredMembership, Types,
@@ -68,6 +68,8 @@ pub(crate) struct Summary {
 /// The data that changes atomically with each applied entry.
 struct AppliedState<M: Machine> {
     machine: M,
+    /// What is known about the sections of this machine's snapshots.
+    sections: Arc<SectionCache>,
     position: AppliedPosition,
     sink: Option<Sink<M>>,
     /// A snapshot request that waits for its entry to be applied.
@@ -87,6 +89,7 @@ impl<M: Machine> AppliedState<M> {
     fn new(machine: M, position: AppliedPosition) -> Self {
         Self {
             machine,
+            sections: Arc::default(),
             position,
             sink: None,
             pending_capture: None,
@@ -402,14 +405,16 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for SnapshotBuilder<M> {
 
 impl<M: Machine> StateMachine<M> {
     async fn store(&self, captured: CapturedState<M>) -> io::Result<StoredSnapshot> {
-        let CapturedState { position, snapshot } = captured;
+        let CapturedState { position, snapshot, sections } = captured;
         // If a newer snapshot stays, openraft still gets this position, which it has seen applied.
         let meta = position.meta();
         // The log is purged after a snapshot, so the audit log must be durable first.
         self.shared.audit_log.sync().await;
         let snapshots = self.shared.snapshots.clone();
-        let stored =
-            self.blocking(move || snapshots.advance(position, M::chunks(&snapshot))).await?;
+        let build = move || {
+            snapshots.advance(position, M::sections(&snapshot), &mut sections.stored.lock())
+        };
+        let stored = self.blocking(build).await?;
         let head = stored.map_err(|error| self.fail(FatalError::Snapshot(error)))?;
         let source = SnapshotSource::Stored(self.shared.snapshots.clone());
         Ok(Snapshot { meta, snapshot: SnapshotHandle { head, source } })

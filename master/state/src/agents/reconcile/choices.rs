@@ -135,7 +135,7 @@ impl State {
         let mut issued = Vec::new();
         for operation in operations {
             let record = agent.reissue(context, &operation)?;
-            self.operations.by_id.insert(record.operation_id.clone(), Arc::clone(&record));
+            self.operations.records.put(Arc::clone(&record));
             issued.push(record);
         }
         Ok(issued)

@@ -187,7 +187,7 @@ impl State {
         let AcceptOutcome { agent, framework, remaining, resized, shared, records, .. } = outcome;
         let (refused, mut effects) = (self.replicated(outcome.refused), outcome.effects);
         for record in records {
-            self.operations.by_id.insert(record.operation_id.clone(), record);
+            self.operations.records.put(record);
         }
         self.agents.by_id.insert(agent.id.clone(), agent);
         self.frameworks.by_id.insert_mut(framework.id.clone(), framework);

@@ -56,7 +56,7 @@ impl AcceptApplier<'_> {
         framework_operation_id: &OperationId,
     ) -> Option<Arc<OperationRecord>> {
         let id = self.framework.operations.get(framework_operation_id)?;
-        self.named_records.get(id).or_else(|| self.state.operations.by_id.get(id)).cloned()
+        self.named_records.get(id).or_else(|| self.state.operations.records.get(id)).cloned()
     }
 
     /// Checks an operation and applies it to the remaining offers.
