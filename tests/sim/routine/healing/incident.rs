@@ -92,6 +92,8 @@ pub(super) enum Protection {
     OldBackup,
     /// It has a backup, but is not in `--recover`.
     Unlisted,
+    /// It has a backup, but the last probe of its target has failed, which voids the proof.
+    FailedTarget,
     NoBackup,
 }
 
@@ -187,6 +189,14 @@ impl Incident {
         }
         let jobs = Vec::from_iter(state.jobs().filter(|it| it.kind.switches()));
         self.is_disturbed |= jobs.iter().any(|it| matches!(it.phase, JobPhase::Failed(_)));
+        // Simulated probes fail at random, and only the absent machine would repeat this one.
+        if jobs.is_empty()
+            && matches!(self.protection, Protection::Backup | Protection::FailedTarget)
+        {
+            let has_failed = state.catalogs().any(|it| it.target_error().is_some());
+            self.protection =
+                if has_failed { Protection::FailedTarget } else { Protection::Backup };
+        }
         if jobs.len() > usize::from(self.protection == Protection::Backup) {
             return self.violation("a recovery is repeated or not allowed");
         }

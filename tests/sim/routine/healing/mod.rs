@@ -119,7 +119,7 @@ impl<'a> Healing<'a> {
         let age = match self.protection {
             Protection::Unlisted => None,
             Protection::OldBackup => Some(1),
-            Protection::Members | Protection::Backup | Protection::NoBackup => Some(3_600),
+            _ => Some(3_600),
         };
         let recover = BTreeMap::from_iter(age.map(|it| (SERVICE.to_owned(), it)));
         let cycle_timeout_seconds = CYCLE_TIMEOUT_SECONDS;
