@@ -28,7 +28,7 @@ const LAYERS: [(&str, &str); 17] = [
     ("master/state/src/addons", ADDON_LAYERS),
     (
         "raft/src",
-        "machine config error progress status adapter log snapshot apply network membership \
+        "hash machine config error progress status adapter log snapshot apply network membership \
          health leadership node lifecycle offline",
     ),
     ("common/resources/src", "containers types resource set operation task cluster format"),
