@@ -275,6 +275,9 @@ pub(crate) fn crashing_instances(state: &State, service: &Service) -> Vec<String
             // Maintenance, or the shutdown or removal of its agent, has ended it.
             && !matches!(task.state, TaskState::Gone | TaskState::GoneByOperator)
             && age(task.launched_at) < RECENT
+            // An agent registers again after a reboot, and reports the tasks from before as failed.
+            && let Some(agent) = state.agent(&task.agent_id)
+            && agent.reregistered_at.is_none_or(|at| at <= task.launched_at)
         {
             let end = task.status().map_or(task.launched_at, |status| status.at);
             runs.entry(index).or_default().push((end.since(task.launched_at), age(end)));

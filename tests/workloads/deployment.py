@@ -135,17 +135,13 @@ class Deployment:
             case _:
                 run(host, command)
 
-    def is_expected(self, fault: str) -> bool:
-        # On a busy machine, a loop device is slow even in memory.
-        return fault.startswith("at p99, an fsync")
-
     def require_health(self) -> None:
         report = run(None, "holdfast doctor 2>&1 || true")
         if f"all is well (masters: {len(self.masters)}, agents: {len(self.agents)})" in report:
             return
-        unwrapped = re.sub(r"\n +(?=[^ -])", " ", report)
-        faults = re.findall(r"^(?:error|warn\w*): +(.*)", unwrapped, re.MULTILINE)
-        require(faults and all(map(self.is_expected, faults)), report)
+        # On a busy machine, a loop device is slow even in memory.
+        faults = re.findall(r"^(?:error|warn\w*): +(.*)", report, re.MULTILINE)
+        require(faults and all(it.startswith("at p99, an fsync") for it in faults), report)
         self.require_voters()
         require(len(query("agent list")) == len(self.agents), "agents are missing")
         print("doctor reports only:", "; ".join(faults))

@@ -135,11 +135,6 @@ class Healed(SharedHost):
         # This timeout applies if most agents take over a ping timeout to find a new leader.
         super().deploy(f"{init_flags} --master-flag agent-reregister-timeout=45secs")
 
-    def is_expected(self, fault: str) -> bool:
-        # The steps cut one host's power every minute or two, and `doctor` reports such a series.
-        is_series = "keep exiting" in fault and "the machine rebooted" in fault
-        return is_series or super().is_expected(fault)
-
     def start(self) -> None:
         super().start()
         text = (ROOT / "examples/etcd.yaml").read_text() + "user: nobody\n"
