@@ -24,6 +24,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Output;
 
+use chaos::client::observe;
 use chaos::cluster::Member;
 use chaos::cluster::process::{self, Signal};
 use serde_json::Value;
@@ -135,10 +136,20 @@ impl Operator {
         text.lines().map(str::to_owned).collect()
     }
 
-    /// Returns the position of the agent of `db-0`, which is one of two.
+    /// Returns the position of the agent of `db-0`.
     async fn agent(&self) -> usize {
-        let service = self.json("service inspect db");
-        usize::from(service["instances"][0]["agent_id"] != self.dev.agent_id(0).await)
+        let (service, dev) = (self.json("service inspect db"), &self.dev);
+        // The other agent may be unreachable, and then has no entry.
+        let find = async || {
+            let slaves = dev.client.get(&dev.leader_address().await, "/slaves").await?;
+            let mut agents = dev.cluster.layout().agents.iter();
+            let found = agents.position(|agent| {
+                observe::slave(&slaves, &agent.http)
+                    .is_some_and(|it| it["id"] == service["instances"][0]["agent_id"])
+            });
+            found.ok_or_else(|| "not registered".to_owned())
+        };
+        wait::until("the agent of db-0", DEADLINE, find).await.unwrap()
     }
 
     async fn lose_disk(&mut self) {
