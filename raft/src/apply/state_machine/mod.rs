@@ -68,7 +68,7 @@ pub(crate) struct Summary {
 /// The data that changes atomically with each applied entry.
 struct AppliedState<M: Machine> {
     machine: M,
-    /// What is known about the sections of this machine's snapshots.
+    /// Cached locations and hashes of the sections of this machine's snapshots.
     sections: Arc<SectionCache>,
     position: AppliedPosition,
     sink: Option<Sink<M>>,
