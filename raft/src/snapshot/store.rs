@@ -17,8 +17,8 @@ use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use proto::holdfast::raft as wire;
 use redb::{
-    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable as _, TableDefinition,
-    TableError,
+    AccessGuard, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable as _,
+    TableDefinition, TableError,
 };
 use thiserror::Error;
 use tokio::time::Instant;
@@ -323,7 +323,7 @@ impl SnapshotStore {
         let mut transaction = database.begin_write().map_err(io_error)?;
         transaction.set_durability(Durability::Immediate).map_err(io_error)?;
         let mut verifier = ChunkVerifier::default();
-        let mut length = 0;
+        let (mut length, mut buffer) = (0, Vec::new());
         transaction.delete_table(CHUNKS).map_err(io_error)?;
         {
             let (earlier, previous) = (std::mem::take(stored), database.begin_read());
@@ -333,16 +333,23 @@ impl SnapshotStore {
                 let known = id.and_then(|id| earlier.get(&id)).zip(previous.as_ref());
                 let kept = known.and_then(|(rows, table)| read_intact(table, rows));
                 let encoded = kept.is_none().then_some(chunks).into_iter().flatten();
-                let encoded = encoded.map(|Chunk(data)| [&checksum(&data)[..], &data].concat());
-                for row in kept.into_iter().flatten().chain(encoded) {
+                let mut insert = |row: &[u8]| -> io::Result<()> {
                     let (number, (sum, data)) =
                         (verifier.chunks, row.split_first_chunk().expect("a row has a checksum"));
-                    table.insert(number, row.as_slice()).map_err(io_error)?;
+                    table.insert(number, row).map_err(io_error)?;
                     if let Some(id) = id {
-                        stored.entry(id).or_default().push((number, crc32fast::hash(&row)));
+                        stored.entry(id).or_default().push((number, crc32fast::hash(row)));
                     }
                     verifier.add_checksum(sum);
                     length += data.len() as u64;
+                    Ok(())
+                };
+                kept.iter().flatten().try_for_each(|row| insert(row.value()))?;
+                for Chunk(data) in encoded {
+                    buffer.clear();
+                    buffer.extend(checksum(&data));
+                    buffer.extend(data);
+                    insert(&buffer)?;
                 }
             }
         }
@@ -369,7 +376,7 @@ impl SnapshotStore {
         let transaction = database.begin_read().map_err(io_error)?;
         let rows = transaction.open_table(CHUNKS).map_err(io_error)?;
         let row = rows.get(number).map_err(io_error)?;
-        let row = row.as_ref().map(redb::AccessGuard::value);
+        let row = row.as_ref().map(AccessGuard::value);
         match row.and_then(|row| row.split_at_checked(CHECKSUM_BYTES)) {
             Some((sum, data)) if checksum(data) == sum => Ok(Bytes::copy_from_slice(data)),
             _ => Err(io::Error::new(io::ErrorKind::InvalidData, ChunkError::Checksum(number))),
@@ -386,10 +393,13 @@ impl SnapshotStore {
 
 /// Reads the rows of a section, unless one has changed. A copy would carry damage into every later
 /// snapshot, whereas encoding the section again repairs it.
-fn read_intact(table: &ReadOnlyTable<u64, &[u8]>, rows: &[(u64, u32)]) -> Option<Vec<Vec<u8>>> {
+fn read_intact<'a>(
+    table: &'a ReadOnlyTable<u64, &'static [u8]>,
+    rows: &[(u64, u32)],
+) -> Option<Vec<AccessGuard<'a, &'static [u8]>>> {
     let read = |(number, crc): &(u64, u32)| {
         let row = table.get(number).ok()??;
-        (crc32fast::hash(row.value()) == *crc).then(|| row.value().to_vec())
+        (crc32fast::hash(row.value()) == *crc).then_some(row)
     };
     rows.iter().map(read).collect()
 }

@@ -1,6 +1,5 @@
-//! Snapshot encoding: MessagePack rows with field names, packed into chunks of at most
-//! [`CHUNK_BYTES_MAX`]. Equal states encode to equal bytes. This is a versioned storage format, so
-//! rows and fields may only be added.
+//! Snapshot encoding: MessagePack rows with field names, packed into chunks. Equal states encode to
+//! equal bytes. This is a versioned storage format, so rows and fields may only be added.
 //!
 //! - `decode.rs`: validates rows and rebuilds the state
 //! - `frameworks.rs`: rows of frameworks and tasks
@@ -92,8 +91,6 @@ use self::ownership::OwnershipRow;
 pub use self::sections::{Section, chunks, sections, serializable_rows};
 pub use crate::values::encoded_bytes;
 
-/// Maximum size of a chunk. Every row fits, because command sizes are limited.
-pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// Version of the row format.
 const VERSION: u32 = 1;
 

@@ -5,9 +5,14 @@ use std::cell::Cell;
 use std::iter::once_with;
 use std::rc::Rc;
 
-use super::{CHUNK_BYTES_MAX, Row, first_rows, last_rows};
+use super::{Row, first_rows, last_rows};
 use crate::operations::table::{Blocks, Run};
 use crate::{State, StateSnapshot};
+
+/// The size at which a chunk ends. The store rounds a chunk and its headers up to a power of two,
+/// and the allocator reuses buffers of this size. A larger row is a chunk of its own, which the
+/// limit on commands keeps below 1 MiB.
+const CHUNK_BYTES: usize = (256 << 10) - 256;
 
 type Rows<'a> = Box<dyn Iterator<Item = Row> + 'a>;
 
@@ -81,11 +86,13 @@ impl Iterator for Chunks<'_> {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        let mut chunk = std::mem::take(&mut self.overflow);
+        // The spare capacity is for the row that overflows.
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES + (16 << 10));
+        chunk.append(&mut self.overflow);
         for row in &mut self.rows {
             let start = chunk.len();
             msgpack::append(&mut chunk, &row);
-            if start > 0 && chunk.len() > CHUNK_BYTES_MAX {
+            if start > 0 && chunk.len() > CHUNK_BYTES {
                 self.overflow = chunk.split_off(start);
                 break;
             }

@@ -25,6 +25,8 @@ const FIRST_OFFSET: u64 = HEADER_BYTES as u64;
 const ENTRY_HEADER_BYTES: usize = 8;
 /// Bytes of an entry's index, digest and batch length.
 const FIXED_FIELD_BYTES: usize = 44;
+/// Bytes to collect for one write. A buffer for all queued entries would need new pages each time.
+const WRITE_BYTES: usize = 64 << 10;
 
 /// An entry to write.
 pub(super) struct Frame {
@@ -121,8 +123,11 @@ impl Files {
                 continue;
             }
             let is_full = ring.end + bytes.len() as u64 >= bytes_max.max(FIRST_OFFSET + 1);
+            if is_full || bytes.len() >= WRITE_BYTES {
+                ring.write(&bytes)?;
+                bytes.clear();
+            }
             if ring.slots[ring.newest].is_none() || is_full {
-                ring.write(&std::mem::take(&mut bytes))?;
                 ring.rotate(disk.as_ref(), &dir, frame.index)?;
             }
             frame.write_to(&mut bytes);
