@@ -147,7 +147,7 @@ impl Default for Limits {
             message_bytes: 32 << 20,
             commit_bytes: 4 << 20,
             journal_bytes: 4 << 20,
-            cache_bytes: 16 << 20,
+            cache_bytes: 4 << 20,
             audit_log_bytes: 0,
             queue_bytes: 64 << 20,
             apply_backlog: 64,

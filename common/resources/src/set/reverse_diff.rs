@@ -19,9 +19,12 @@ use crate::set::delta::{Delta, Entry};
 pub struct ReverseDiff {
     /// The old values of the entries that differ. `None` means that the entry did not exist.
     entries: Trie<Key, Option<SetEntry>>,
-    /// One delta for each operation applied since, oldest first.
-    deltas: Shared<rpds::QueueSync<Delta>>,
+    /// One outcome for each operation applied since, oldest first.
+    outcomes: Shared<rpds::QueueSync<Outcome>>,
 }
+
+/// The entries that an operation has touched, as it left them.
+type Outcome = Box<[(Key, Option<SetEntry>)]>;
 
 impl ReverseDiff {
     /// Reconstructs the earlier set, in time proportional to the diff.
@@ -75,10 +78,8 @@ impl ReverseDiff {
         // Only the last change of each entry matters.
         let mut changes = BTreeMap::new();
         for _ in 0..count {
-            for (key, entry) in self.deltas.peek().into_iter().flat_map(|delta| &delta.entries) {
-                changes.insert(key.clone(), entry.after.clone());
-            }
-            self.deltas.dequeue_mut();
+            changes.extend(self.outcomes.peek().into_iter().flatten().cloned());
+            self.outcomes.dequeue_mut();
         }
         for (key, after) in changes {
             if after.as_ref() == set.get_entry(key.as_bytes()) {
@@ -99,7 +100,8 @@ impl ReverseDiff {
                 Some(_) | None => {}
             }
         }
-        self.deltas.enqueue_mut(delta);
+        let outcome = delta.entries.into_iter().map(|(key, entry)| (key, entry.after));
+        self.outcomes.enqueue_mut(outcome.collect());
     }
     /// Returns the earlier entry for a key.
     fn get_entry<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a SetEntry> {

@@ -61,7 +61,13 @@ impl Agent {
     /// Resolves an operation's volumes to their stored form and checks that they may be changed.
     pub(crate) fn as_stored(&self, operation: &Operation) -> Result<Operation, Rejection> {
         Ok(match operation {
-            Operation::Reserve { .. } | Operation::Unreserve { .. } => operation.clone(),
+            Operation::Reserve { resources, source } => Operation::Reserve {
+                resources: self.with_shared_stacks(resources),
+                source: self.with_shared_stacks(source),
+            },
+            Operation::Unreserve { resources } => {
+                Operation::Unreserve { resources: self.with_shared_stacks(resources) }
+            }
             Operation::Create { volumes } => {
                 volumes.iter().try_for_each(|volume| self.check_volume_is_new(volume))?;
                 operation.clone()
@@ -89,6 +95,16 @@ impl Agent {
             }
             Operation::Launch(_) => operation.clone(),
         })
+    }
+
+    /// Copies resources so that they share the equal reservation stacks of the total. A record is
+    /// kept long after its command, and a stack of its own would be a fifth of its size.
+    fn with_shared_stacks(&self, resources: &[Resource]) -> Vec<Resource> {
+        let share = |resource: &Resource| {
+            let stored = self.total.counterpart(resource).unwrap_or(resource);
+            Resource { reservations: stored.reservations.clone(), ..resource.clone() }
+        };
+        resources.iter().map(share).collect()
     }
 
     /// Checks that a volume may be resized. One with a known user is not free and is rejected

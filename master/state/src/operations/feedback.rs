@@ -49,7 +49,7 @@ impl OperationRecord {
 impl State {
     /// Stores settled operations, returns their effects, and evicts the oldest beyond the limit.
     pub(crate) fn record_settled(&mut self, settled: Vec<Arc<OperationRecord>>) -> Vec<Effect> {
-        let mut effects = Vec::with_capacity(settled.len());
+        let mut effects = Vec::with_capacity(settled.len() + 1);
         let mut changed: BTreeSet<AgentId> = BTreeSet::new();
         for record in settled {
             if !changed.contains(&record.agent_id) {

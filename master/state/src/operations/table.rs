@@ -72,8 +72,13 @@ impl OperationTable {
 
     /// Inserts or replaces a record.
     pub(crate) fn put(&mut self, record: Arc<OperationRecord>) {
-        match self.get_mut(&record.operation_id) {
-            Some(stored) => *stored = record,
+        match self.get(&record.operation_id) {
+            // A record that finished in place is here already, and a read copies no node.
+            Some(stored) if Arc::ptr_eq(stored, &record) => {}
+            Some(_) => {
+                let stored = self.get_mut(&record.operation_id).expect("found above");
+                *stored = record;
+            }
             None => self.insert_new(record),
         }
     }
