@@ -131,7 +131,7 @@ impl Recover {
             Some("returned") => {
                 (KeptCopy::Returned, "restarts, and loses its writes since the recovery")
             }
-            Some(_) => (KeptCopy::Recovered, "gives up the writes that only the old machine has"),
+            Some(_) => (KeptCopy::Recovered, "gives up all its earlier copies, and their writes"),
             None if switch.names_service(client).await? => {
                 return switch.run_on_all(client, output, true).await;
             }
