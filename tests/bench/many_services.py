@@ -11,7 +11,8 @@ import statistics
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -95,19 +96,36 @@ def rolling_restart(cluster: Cluster, instances: int, rounds: int) -> float:
     return total / instances
 
 
-def report(cluster: Cluster, flags: argparse.Namespace) -> None:
-    cluster.wait_for("agent", lambda found: len(found) == flags.agents)
+def report_updates(cluster: Cluster, flags: argparse.Namespace) -> None:
     smallest = 0.0
     for count in sorted(flags.instances):
         cost = rolling_restart(cluster, count, min(3, max(flags.instances) // count))
         smallest = smallest or cost
         print(f"{count} instances: one restart {cost:.1f} ms ({cost / smallest:.2f}x)", flush=True)
+
+
+def report_services(cluster: Cluster, flags: argparse.Namespace) -> None:
     first: dict[str, float] = {}
     for count in sorted(flags.services):
         costs = measure(cluster, count, flags.rounds)
         first = first or costs
         cells = [f"{name} {ms:.1f} ms ({ms / first[name]:.2f}x)" for name, ms in costs.items()]
         print(f"{cluster.services} services: {', '.join(cells)}", flush=True)
+
+
+@contextmanager
+def local_cluster(flags: argparse.Namespace) -> Iterator[Cluster]:
+    with tempfile.TemporaryDirectory() as folder:
+        start = ["dev", "--detach", "--masters=1", "--agents=0", f"--port={flags.port}"]
+        swarm = ["bench", "agents", f"--count={flags.agents}", f"--idle={TIMEOUT_SECONDS}"]
+        quiet = subprocess.DEVNULL
+        subprocess.run([flags.holdfast, *start, "--dir", folder], check=True, stdout=quiet)
+        with subprocess.Popen([flags.holdfast, *swarm, "--dir", folder], stdout=quiet) as emulator:
+            try:
+                yield Cluster(flags, folder)
+            finally:
+                emulator.terminate()
+                subprocess.run([flags.holdfast, "dev", "stop", "--dir", folder], check=True)
 
 
 def main() -> None:
@@ -126,17 +144,11 @@ def main() -> None:
     # Like Ctrl-C, SIGTERM then stops the cluster.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
-    with tempfile.TemporaryDirectory() as folder:
-        start = ["dev", "--detach", "--masters=1", "--agents=0", f"--port={flags.port}"]
-        swarm = ["bench", "agents", f"--count={flags.agents}", f"--idle={TIMEOUT_SECONDS}"]
-        quiet = subprocess.DEVNULL
-        subprocess.run([flags.holdfast, *start, "--dir", folder], check=True, stdout=quiet)
-        with subprocess.Popen([flags.holdfast, *swarm, "--dir", folder], stdout=quiet) as emulator:
-            try:
-                report(Cluster(flags, folder), flags)
-            finally:
-                emulator.terminate()
-                subprocess.run([flags.holdfast, "dev", "stop", "--dir", folder], check=True)
+    # Each part has its own cluster, because a deleted service with volumes counts toward the limit.
+    for report in report_updates, report_services:
+        with local_cluster(flags) as cluster:
+            cluster.wait_for("agent", lambda found: len(found) == flags.agents)
+            report(cluster, flags)
 
 
 if __name__ == "__main__":
