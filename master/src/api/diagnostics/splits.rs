@@ -1,7 +1,7 @@
 //! Finds the labelled reservations that have a part on another agent than their volume, after the
 //! move of a single volume, or a restore of the masters to a time before the end of a move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
@@ -12,6 +12,7 @@ use schema::{Action, FrameworkFault, FrameworkFaultKind, Step};
 use crate::auth::Viewer;
 use crate::state::command::moves::MoveSubject;
 use crate::state::jobs::Phase;
+use crate::state::services::holdings::owner;
 use crate::state::values::SafeguardKind;
 use crate::state::{Agent, State};
 
@@ -24,8 +25,8 @@ pub(super) fn all(state: &State, viewer: &Viewer<'_>, only: Option<&str>) -> Vec
         return Vec::new();
     }
     let mut holders = BTreeMap::<&Stack, Vec<&Agent>>::new();
-    for agent in state.agents() {
-        for stack in agent.movable_reservations() {
+    for (agent, shared) in candidates(state) {
+        for stack in agent.movable_reservations().intersection(&shared) {
             holders.entry(stack).or_default().push(agent);
         }
     }
@@ -48,6 +49,42 @@ pub(super) fn all(state: &State, viewer: &Viewer<'_>, only: Option<&str>) -> Vec
         describe(state, viewer, stack, agents, was_moved)
     });
     splits.filter(|it| only.is_none_or(|id| it.framework_id == id)).take(SPLITS_MAX).collect()
+}
+
+/// Returns each agent's reservations that another agent has too, and in which a framework may have
+/// a volume. Only these can be split, and examining all would take half a second per 100,000.
+fn candidates(state: &State) -> Vec<(&Agent, BTreeSet<&Stack>)> {
+    let frameworks = state.frameworks().filter(|it| state.service_of(&it.id).is_none());
+    let roles: BTreeSet<_> = frameworks.flat_map(|it| &it.info.roles).collect();
+    let mut holders = BTreeMap::<&Stack, Vec<&Agent>>::new();
+    for agent in state.agents() {
+        let may_be_owned = |volume: &&Resource| {
+            owner(volume).is_none()
+                && (agent.owner(volume).is_some()
+                    || volume.reservation_role().is_some_and(|role| roles.contains(role)))
+        };
+        let volumes = agent.total.volumes().filter(may_be_owned);
+        holders.extend(volumes.map(|it| (&it.reservations, Vec::new())));
+    }
+    if holders.is_empty() {
+        return Vec::new();
+    }
+    for agent in state.agents() {
+        for resource in agent.total.iter() {
+            if let Some(agents) = holders.get_mut(&resource.reservations)
+                && agents.last().is_none_or(|last| last.id != agent.id)
+            {
+                agents.push(agent);
+            }
+        }
+    }
+    let mut found = BTreeMap::new();
+    for (stack, agents) in holders.into_iter().filter(|(_, agents)| agents.len() > 1) {
+        for agent in agents {
+            found.entry(&agent.id).or_insert((agent, BTreeSet::new())).1.insert(stack);
+        }
+    }
+    found.into_values().collect()
 }
 
 fn is_trashed(agent: &Agent, part: &Resource) -> bool {
