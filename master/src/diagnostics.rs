@@ -16,7 +16,7 @@ use schema::{
 
 use crate::auth::{Action, Authorizer, Viewer};
 use crate::leader::View;
-use crate::state::command::level;
+use crate::state::command::{Code, Message, level};
 use crate::state::jobs::backups::{Backup, Proof, Purpose};
 use crate::state::operations::OperationState;
 use crate::state::reservations::copies::CopyState;
@@ -24,7 +24,7 @@ use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Owner, Part, owner};
 use crate::state::services::{Lifecycle, Service};
-use crate::state::{Agent, Alarm, State};
+use crate::state::{Agent, AgentStatus, Alarm, State};
 
 /// Maximum number of entries of one kind.
 const ENTRIES_MAX: usize = 100;
@@ -110,8 +110,18 @@ fn recent_alarms(view: &View) -> Vec<String> {
         Some(at) => view.now.since(at) < ALARM_AGE_MAX,
         None => view.state.level() < level::ROLLBACKS,
     };
-    let recent = Vec::from_iter(view.state.alarms().filter(is_recent));
+    let unresolved = view.state.alarms().filter(|it| !is_resolved(&view.state, it));
+    let recent = Vec::from_iter(unresolved.filter(is_recent));
     recent.iter().rev().take(ENTRIES_MAX).map(|it| it.text.to_string()).collect()
+}
+
+/// Returns whether an alarm is about the differences of an agent that is in sync again.
+fn is_resolved(state: &State, alarm: &Alarm) -> bool {
+    let Message::Coded { code } = &alarm.text else { return false };
+    let (Code::AgentFindings(agent_id, _) | Code::Differences(agent_id, ..)) = &**code else {
+        return false;
+    };
+    state.agent(agent_id).is_some_and(|it| it.status == AgentStatus::Registered)
 }
 
 /// Returns the unavailable volumes of an agent, except those that were given up.

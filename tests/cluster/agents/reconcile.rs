@@ -119,8 +119,14 @@ async fn restored_disk_is_accepted_and_works_again() {
     );
     assert_eq!(dev.discrepancy().await, discrepancy, "nothing was done");
 
+    let has_alarm = async || {
+        let alarms = dev.read("/api/v1/diagnostics").await["alarms"].to_string();
+        alarms.contains("had confirmed 2") || alarms.contains("foreign")
+    };
+    assert!(has_alarm().await);
     assert_success(&dev.reconcile(&["--accept", "--yes"]));
     dev.create("v2", 202, "").await;
+    assert!(!has_alarm().await, "the agent is in sync again");
     assert!(stdout_of(&dev.reconcile(&[])).contains("nothing differs"));
     assert_eq!(dev.volume_events(3).await, ["+v1", "-v1", "+v2"]);
     let again = dev.reconcile(&["--accept", "--yes"]);
