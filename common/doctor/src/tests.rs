@@ -342,6 +342,10 @@ fn certificates() {
         check(diagnostics(&json!({"certificates": list})), Problem, kind, text);
         check(("certificates", list), Problem, kind, text);
     }
+    let lasting = |days: u32| diagnostics(&json!({"certificate_ttl_seconds": days * DAY}));
+    check(lasting(1), Severity::Note, Kind::CertificateExpiry, "only 12 h before");
+    check(lasting(27), Severity::Note, Kind::CertificateExpiry, "only 13 days before");
+    assert!(findings(&[lasting(28)]).is_empty());
 }
 
 #[test]

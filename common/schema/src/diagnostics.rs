@@ -111,6 +111,9 @@ versioned! {
         /// The agents whose machine has less CPU, memory or disk than is reserved or in use.
         #[serde(default)]
         pub shortfalls: Vec<Remedy>,
+        /// The lifetime in seconds of this master's certificate, if the master renews it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub certificate_ttl_seconds: Option<u64>,
     }
 }
 

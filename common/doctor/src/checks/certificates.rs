@@ -17,12 +17,34 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
     let mut findings = check(&Subject::Masters, "masters", masters.collect(), now);
     findings.extend(check(&Subject::Agents, "agents", agents.collect(), now));
     findings.extend(missing_issuers(survey));
+    findings.extend(survey.diagnostics.certificate_ttl_seconds.and_then(short_notice));
     findings.extend(survey.diagnostics.ca_rotation.as_ref().map(|phase| {
         let message = format!("the rotation of the certificate authorities is unfinished: {phase}");
         let advice = manual("finish it with `holdfast ca rotate`, which names the awaited hosts");
         Finding::new(Severity::Warning, Kind::CaRotation, Subject::Masters, message, advice)
     }));
     findings
+}
+
+/// A renewed certificate is watched only in the second half of its lifetime, which may be much less
+/// than the usual notice.
+fn short_notice(lifetime: u64) -> Option<Finding> {
+    let notice = Some(lifetime as f64 / 2.0).filter(|notice| *notice < VALIDITY_MIN)?;
+    let message = format!(
+        "the masters' certificates are short-lived: if a renewal fails, it is reported only {} \
+         before they expire",
+        rounded_down(notice)
+    );
+    let advice = manual("have the alert HoldfastCertificateExpires page somebody");
+    Some(Finding::new(Severity::Note, Kind::CertificateExpiry, Subject::Masters, message, advice))
+}
+
+fn rounded_down(seconds: f64) -> String {
+    if seconds < 2.0 * DAY {
+        format!("{} h", (seconds / HOUR).floor())
+    } else {
+        format!("{} days", (seconds / DAY).floor())
+    }
 }
 
 /// Finds the masters that cannot issue certificates, if others can.
@@ -53,8 +75,7 @@ fn check(
     let expiring = all.iter().filter_map(|(name, certificate)| {
         let when = match certificate.expires_at as f64 - now {
             ..0.0 => "expired".to_owned(),
-            left if left < 2.0 * DAY => format!("in {} h", (left / HOUR).floor()),
-            left if left < VALIDITY_MIN => format!("in {} days", (left / DAY).floor()),
+            left if left < VALIDITY_MIN => format!("in {}", rounded_down(left)),
             _ => return None,
         };
         Some(format!("{name} ({when})"))

@@ -69,6 +69,9 @@ pub(crate) fn read(
         (report.services_down, report.services_hidden) = (0, 0);
     } else {
         report.healing = crate::api::healing::report(view);
+        let own = app.config.identities.public.as_ref().and_then(tls::Tls::leaf);
+        let renewed = own.filter(|leaf| leaf.holder == tls::join::Holder::Master);
+        report.certificate_ttl_seconds = renewed.map(|leaf| leaf.lifetime.as_secs());
     }
     // A follower has no sessions, and would take every agent for lost.
     if is_leader(view) {
