@@ -61,6 +61,9 @@ command: |
     first=--wsrep-new-cluster
   fi
   exec /usr/sbin/mariadbd "$@" $position $first
+stop:
+  # A scale-down ignores min_ready, and Galera can lose its quorum if members leave in quick succession.
+  command: if [ $HOLDFAST_STOP = remove ] && [ $HOLDFAST_INSTANCES != 0 ]; then sleep 10; fi
 ready:
   # A member that refuses queries still answers SHOW, but not BEGIN.
   command: mariadb --defaults-file=my.cnf app -e "BEGIN; SHOW STATUS LIKE 'wsrep_local_state_comment'" | grep -q Synced
