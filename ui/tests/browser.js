@@ -542,7 +542,7 @@ test("a drain with moves shows what blocks it, is cancelled, and then finishes",
   await click("Move instances and drain");
   await see(".notice", /The drain is blocked.*pair-1.*Still on this agent: pair-0/s);
   await page.goto("/ui/");
-  await see(".notice", /The drain of agent S\d is blocked/);
+  await see(".notice", /The drain of agent S\d \(\S+\) is blocked/);
   await click("View agent");
   await act("Cancel drain", null, "Drain cancelled");
   await see(".title .badge", /^active$/);
