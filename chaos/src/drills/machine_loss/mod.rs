@@ -193,8 +193,16 @@ async fn tear_down(
     let deleted = database.delete(fixture).await;
     site.remove(fixture).await?;
     deleted?;
+    let api = fixture.api()?;
+    // Their target is gone, and a listed backup would protect its password.
+    for backup in api.backups(&[("service", database.name())]).await? {
+        let delete = StartBackupJob::Delete { backup_ids: vec![backup.backup_id], keep_data: true };
+        for job in api.start_backup_job(&delete).send().await?.jobs {
+            watch(&api, job.job_id, |_| false).await?;
+        }
+    }
     for key in SECRETS {
-        fixture.api()?.delete_secret("drill", &format!("machine-loss-{key}")).send().await?;
+        api.delete_secret("drill", &format!("machine-loss-{key}")).send().await?;
     }
     Ok(())
 }
