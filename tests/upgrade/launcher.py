@@ -10,6 +10,7 @@ from api import Framework, Json, at_leader, scalar, volume
 
 ROLE = "batch"
 UNUSED_RESERVATIONS = 100
+LOSSES_MAX = 2
 
 
 class Launcher(Framework):
@@ -21,6 +22,7 @@ class Launcher(Framework):
         self.launches = 0
         self.current: str | None = None
         self.finished: set[str] = set()
+        self.losses = 0
         unused = [scalar("mem", 1, ROLE) for _ in range(UNUSED_RESERVATIONS)]
         for number, resource in enumerate(unused):
             resource["reservations"][0]["labels"] = {"labels": [{"key": f"unused-{number}"}]}
@@ -46,6 +48,10 @@ class Launcher(Framework):
                 pass
             self.disconnect()
 
+    def is_starved(self) -> bool:
+        """Returns whether the latest launches have all lost their offers."""
+        return self.losses >= LOSSES_MAX
+
     def on_refusal(self, call: Json) -> None:
         raise ConnectionError(call["type"])
 
@@ -68,6 +74,7 @@ class Launcher(Framework):
         elif has_ended and state != "TASK_UNKNOWN" and status["reason"] != "REASON_INVALID_OFFERS":
             sys.exit(f"a launch failed: {status}")
         if has_ended and task == self.current:
+            self.losses = self.losses + 1 if status.get("reason") == "REASON_INVALID_OFFERS" else 0
             self.current = None
         self.acknowledge(status)
 
