@@ -68,6 +68,20 @@ impl Core {
         self.report_volumes(actions);
     }
 
+    /// Records the removals of unavailable volumes, such as the target of a failed move. A missing
+    /// directory counts as removed, although it may come back with its disk.
+    pub(super) fn defer_unavailable(&mut self, step: &VolumeStep, actions: &mut Vec<Action>) {
+        let VolumeStep::Destroy { seq, volumes } = step else { return };
+        for (volume, record) in volumes {
+            if let Some((key, record)) = VolumeKey::of(volume).zip(*record)
+                && self.unavailable.contains_key(&key)
+            {
+                let removal = Removal { seq: *seq, volume: volume.clone(), record };
+                actions.push(self.disks.defer(removal));
+            }
+        }
+    }
+
     /// Returns the steps that repeat the removals on working disks.
     pub(super) fn retry_removals(&self) -> impl Iterator<Item = Action> {
         let due = self.disks.removals.iter().filter(|it| {

@@ -233,6 +233,7 @@ impl Core {
                     if let Some(batch) = &mut self.batch {
                         batch.waiting = Some(order);
                     }
+                    self.defer_unavailable(&step, actions);
                     actions.push(Action::Volumes(step));
                     return;
                 }

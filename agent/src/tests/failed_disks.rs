@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use agent_protocol::copy::{Fill, Stamping};
 use agent_protocol::heartbeat::Disk;
+use agent_protocol::message::Order;
 
 use super::harness::{Agent, DiskKind, Fixture, Mounted, temp_dir};
 use crate::core::event::Event;
@@ -54,6 +56,30 @@ fn a_forced_destroy_on_a_failed_disk_keeps_the_files_after_the_repair() {
     agent.check_volumes();
     assert_eq!(agent.total().volumes().count(), 0);
     assert!(fixture.directory("a").join("rows").exists());
+}
+
+#[test]
+fn only_an_unfinished_copy_is_removed_when_its_missing_disk_returns() {
+    for fill in [None, Some(Fill::Transfer), Some(Fill::Restore)] {
+        let disk = temp_dir();
+        let mut fixture = Fixture::new(DiskKind::Path(disk.path().to_owned()));
+        let (reserve, create) = (fixture.reserve(64), fixture.create(&[("a", 64)]));
+        let stamping = Some(Box::new(Stamping::Create(fill)));
+        fixture.start().serve(&[vec![reserve, Order { stamping, ..create }]]);
+
+        let (present, away) = (disk.path().join("volumes"), disk.path().join("away"));
+        fs::rename(&present, &away).unwrap();
+        let mut agent = fixture.start();
+        agent.serve(&[vec![fixture.destroy(&[("a", 64)])]]);
+        agent.check_volumes();
+        drop(agent);
+
+        fs::rename(away, present).unwrap();
+        let mut agent = fixture.start();
+        agent.check_volumes();
+        assert_eq!(fixture.directory("a").exists(), fill.is_none(), "{fill:?}");
+        assert_eq!(agent.recovered.core.step(Event::VolumesChecked(Vec::new())), []);
+    }
 }
 
 #[test]
