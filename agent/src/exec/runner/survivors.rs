@@ -147,6 +147,8 @@ pub(crate) fn stop_all_except(
     for (container, session) in runs {
         kill_leftovers(&run_directory(work_dir, &container), session, current);
     }
+    // Their removal is not synced, so a power failure can bring back those of an ended run.
+    containers.iter().for_each(|it| remove_secrets(&run_directory(work_dir, it)));
     Ok(())
 }
 
@@ -216,10 +218,30 @@ fn kill_leftovers(run_dir: &Path, session: Option<Session>, current: &Isolation)
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+    use crate::exec::extras::secrets_directory;
+    use crate::exec::isolation::entry::ENTRIES;
+
+    #[test]
+    fn only_a_kept_run_keeps_its_secrets() {
+        let work_dir = tempfile::tempdir().unwrap();
+        let secrets = |container| {
+            let run_dir = run_directory(work_dir.path(), container);
+            [secrets_directory(&run_dir), run_dir.join(ENTRIES)]
+        };
+        for directory in ["ended", "kept"].into_iter().flat_map(secrets) {
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("main"), "password").unwrap();
+        }
+        stop_all_except(work_dir.path(), &Isolation::default(), &["kept"].into()).unwrap();
+        assert_eq!(secrets("ended").map(|it| it.exists()), [false; 2]);
+        assert_eq!(secrets("kept").map(|it| it.exists()), [true; 2]);
+    }
+
     #[test]
     fn the_tasks_of_a_lost_work_directory_belong_to_its_successor() {
         let empty = tempfile::tempdir().unwrap();
         let recorded = format!("k1 {}", empty.path().display());
-        assert!(super::is_own("k1 /new", &recorded) && !super::is_own("k2 /new", &recorded));
+        assert!(is_own("k1 /new", &recorded) && !is_own("k2 /new", &recorded));
     }
 }
