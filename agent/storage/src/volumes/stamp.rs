@@ -230,12 +230,16 @@ impl Stamp {
     }
 }
 
-/// Removes the stamp file of a volume whose directory is gone.
+/// Removes the stamp file of a volume whose directory is gone. It does so durably, because no later
+/// step looks for it.
 pub(super) fn remove_file(root: &Path, relative: &Path) {
     let path = file_path(relative);
     let name = path.file_name().unwrap_or_default();
-    let parent = open_parent(root, &path, IfMissing::Fail);
-    match parent.and_then(|parent| rustix::fs::unlinkat(parent, name, AtFlags::empty())) {
+    let removed = open_parent(root, &path, IfMissing::Fail).and_then(|parent| {
+        rustix::fs::unlinkat(&parent, name, AtFlags::empty())?;
+        rustix::fs::fsync(parent)
+    });
+    match removed {
         Ok(()) | Err(Errno::NOENT) => {}
         Err(errno) => warn!(path = %root.join(&path).display(), %errno, "cannot remove the stamp"),
     }
