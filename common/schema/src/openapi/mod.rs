@@ -22,6 +22,12 @@ const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a M
     with the leader's address; repeat the request there with the same body and credentials. With \
     `--forward-to-leader` it returns the leader's response instead, except for `/api/v1/join`.";
 
+/// The keys, by schema, that a release required and that are optional now. Generated Go code would
+/// make them pointers, and released programs would no longer compile.
+const ONCE_REQUIRED: [(&str, &str); 3] =
+    [("DesiredReservation", "name"), ("DesiredReservation", "role"), ("DesiredVolume", "role")];
+const NO_GO_POINTER: &str = "x-go-type-skip-optional-pointer";
+
 /// Returns the document.
 #[must_use]
 pub fn document() -> Value {
@@ -41,12 +47,15 @@ pub fn document() -> Value {
         "description": "Its attributes, with the values as text.",
         "additionalProperties": {"type": "string"},
     });
+    for (name, key) in ONCE_REQUIRED {
+        schemas.entry(name.to_owned()).or_default()["properties"][key][NO_GO_POINTER] = json!(true);
+    }
     // Java would make a closed `Empty` a map and always send it, marking each resource as shared.
     if let Some(Value::Object(empty)) = schemas.get_mut("Empty") {
         empty.remove("additionalProperties");
     }
-    let schemas: BTreeMap<_, _> =
-        schemas.iter().map(|(name, it)| (name, extensible(flatten(it, &schemas)))).collect();
+    let plain = |it| extensible(simplify_untyped(flatten(it, &schemas), &schemas));
+    let schemas: BTreeMap<_, _> = schemas.iter().map(|(name, it)| (name, plain(it))).collect();
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -120,6 +129,21 @@ fn extensible(mut schema: Value) -> Value {
     let collides = ["get", "set"].iter().any(|key| schema["properties"].get(key).is_some());
     if schema["properties"].is_object() && !collides && schema["additionalProperties"].is_null() {
         schema["additionalProperties"] = json!(true);
+    }
+    schema
+}
+
+/// Turns each optional reference to a schema without a type into a plain one, which allows null
+/// too. Generated Java code would name a class `OneOf` that does not exist.
+fn simplify_untyped(mut schema: Value, schemas: &BTreeMap<String, Value>) -> Value {
+    let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
+    for field in properties.into_iter().flat_map(|it| it.values_mut()) {
+        let mut forms = field["oneOf"].as_array().into_iter().flatten();
+        let is_untyped =
+            |it: &Value| referenced(it).is_some() && flatten(it, schemas)["type"].is_null();
+        if let Some(untyped) = forms.find(|it| is_untyped(it)).cloned() {
+            *field = untyped;
+        }
     }
     schema
 }
@@ -213,6 +237,23 @@ mod tests {
         assert_eq!(schemas["CheckFailure"]["properties"]["reason"]["type"], "string");
     }
 
+    /// `oasdiff` has no such rule, because the requests of a released program stay valid.
+    #[test]
+    fn released_keys_keep_their_type_in_go() {
+        let pinned = include_str!("../../../../tests/data/release-ff94c85b/openapi.json");
+        let (released, current) = (serde_json::from_str::<Value>(pinned).unwrap(), document());
+        let is_plain = |schema: &Value, key: &str| {
+            schema["required"].as_array().is_some_and(|it| it.contains(&json!(key)))
+                || schema["properties"][key][NO_GO_POINTER] == true
+        };
+        for (name, old) in released["components"]["schemas"].as_object().unwrap() {
+            let new = &current["components"]["schemas"][name];
+            for (key, _) in old["properties"].as_object().into_iter().flatten() {
+                assert_eq!(is_plain(new, key), is_plain(old, key), "{name}.{key}");
+            }
+        }
+    }
+
     #[test]
     fn integers_have_the_width_of_their_type() {
         let schemas = &document()["components"]["schemas"];
@@ -229,6 +270,19 @@ mod tests {
         assert_eq!(operation["required"], json!(["type", "agent_id"]));
         assert_eq!(operation["properties"]["type"]["enum"][2], "CREATE");
         assert_eq!(operation["properties"]["create"]["$ref"], "#/components/schemas/VolumeList");
+    }
+
+    #[test]
+    fn a_schema_without_a_type_is_no_alternative() {
+        let schemas = &document()["components"]["schemas"];
+        let all = schemas.as_object().unwrap().values();
+        let fields = all.filter_map(|it| it["properties"].as_object()).flat_map(|it| it.values());
+        for name in fields.filter_map(|it| it["oneOf"].as_array()).flatten().filter_map(referenced)
+        {
+            assert!(!schemas[name]["type"].is_null(), "{name}");
+        }
+        let labels = &schemas["DesiredVolume"]["properties"]["labels"];
+        assert_eq!(referenced(labels), Some("DesiredLabels"));
     }
 
     #[test]
