@@ -68,8 +68,8 @@ impl Core {
         self.report_volumes(actions);
     }
 
-    /// Records the removals of unavailable volumes, such as the target of a failed move. A missing
-    /// directory counts as removed, although it may come back with its disk.
+    /// Schedules a retry for each unavailable volume whose files a DESTROY removes. The first try
+    /// takes a missing directory for a removed one, although it may come back with its disk.
     pub(super) fn defer_unavailable(&mut self, step: &VolumeStep, actions: &mut Vec<Action>) {
         let VolumeStep::Destroy { seq, volumes } = step else { return };
         for (volume, record) in volumes {

@@ -147,7 +147,7 @@ pub(crate) fn stop_all_except(
     for (container, session) in runs {
         kill_leftovers(&run_directory(work_dir, &container), session, current);
     }
-    // Their removal is not synced, so a power failure can bring back those of an ended run.
+    // The removal of an ended run's secrets is not synced, so a power failure can undo it.
     containers.iter().for_each(|it| remove_secrets(&run_directory(work_dir, it)));
     Ok(())
 }
