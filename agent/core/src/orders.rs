@@ -336,11 +336,13 @@ impl Core {
             }
             Operation::Destroy { volumes } => {
                 // A forced DESTROY of an unavailable volume keeps its files, also if they come back
-                // with a repaired disk. Without a record, nothing is removed now or later.
+                // with a repaired disk. Without a record, nothing is removed now or later. A job
+                // destroys only a copy that another one has replaced, or that it failed to fill.
                 let record = |volume| {
                     let key = VolumeKey::of(volume)?;
                     let keeps_files = self.unavailable.contains_key(&key)
-                        && self.copies.contents(&key) == Contents::Complete;
+                        && self.copies.contents(&key) == Contents::Complete
+                        && !order.is_from_job();
                     self.volumes.get(&key).copied().filter(|_| !keeps_files)
                 };
                 let volumes = volumes.iter().map(|volume| (volume.clone(), record(volume)));

@@ -59,8 +59,10 @@ fn a_forced_destroy_on_a_failed_disk_keeps_the_files_after_the_repair() {
 }
 
 #[test]
-fn only_an_unfinished_copy_is_removed_when_its_missing_disk_returns() {
-    for fill in [None, Some(Fill::Transfer), Some(Fill::Restore)] {
+fn only_an_unfinished_or_replaced_copy_is_removed_when_its_missing_disk_returns() {
+    let cases =
+        [(None, false), (None, true), (Some(Fill::Transfer), true), (Some(Fill::Restore), false)];
+    for (fill, is_job) in cases {
         let disk = temp_dir();
         let mut fixture = Fixture::new(DiskKind::Path(disk.path().to_owned()));
         let (reserve, create) = (fixture.reserve(64), fixture.create(&[("a", 64)]));
@@ -70,14 +72,14 @@ fn only_an_unfinished_copy_is_removed_when_its_missing_disk_returns() {
         let (present, away) = (disk.path().join("volumes"), disk.path().join("away"));
         fs::rename(&present, &away).unwrap();
         let mut agent = fixture.start();
-        agent.serve(&[vec![fixture.destroy(&[("a", 64)])]]);
+        agent.serve(&[vec![fixture.destroy_by(is_job, &[("a", 64)])]]);
         agent.check_volumes();
         drop(agent);
 
         fs::rename(away, present).unwrap();
         let mut agent = fixture.start();
         agent.check_volumes();
-        assert_eq!(fixture.directory("a").exists(), fill.is_none(), "{fill:?}");
+        assert_eq!(fixture.directory("a").exists(), fill.is_none() && !is_job, "{fill:?} {is_job}");
         assert_eq!(agent.recovered.core.step(Event::VolumesChecked(Vec::new())), []);
     }
 }

@@ -116,20 +116,26 @@ fn replay_is_skipped_if_a_later_volume_exists() {
 #[test]
 #[ignore = "system: needs root and extended attributes"]
 fn destroy_that_is_ordered_again_spares_the_later_volume() {
-    let (mounted, mut fixture) = mount();
-    let batches =
-        [with_volume(&mut fixture), vec![fixture.destroy(V1)], vec![fixture.create(&[("v2", 64)])]];
-    fixture.start().serve(&batches[..1]);
-    let copy = fs::read(fixture.checkpoint()).unwrap();
-    fixture.start().serve(&batches);
-    fs::write(mounted.path().join("precious"), "x").unwrap();
-    fs::write(fixture.checkpoint(), copy).unwrap();
+    for is_job in [false, true] {
+        let (mounted, mut fixture) = mount();
+        let batches = [
+            with_volume(&mut fixture),
+            vec![fixture.destroy_by(is_job, V1)],
+            vec![fixture.create(&[("v2", 64)])],
+        ];
+        fixture.start().serve(&batches[..1]);
+        let copy = fs::read(fixture.checkpoint()).unwrap();
+        fixture.start().serve(&batches);
+        fs::write(mounted.path().join("precious"), "x").unwrap();
+        fs::write(fixture.checkpoint(), copy).unwrap();
 
-    let mut agent = fixture.start();
-    let reason = format!("{}: a later volume was made there", mounted.path().display());
-    assert_eq!(agent.unavailable(), [reason]);
-    agent.serve(&batches[..2]);
-    assert!(mounted.path().join("precious").exists());
+        let mut agent = fixture.start();
+        let reason = format!("{}: a later volume was made there", mounted.path().display());
+        assert_eq!(agent.unavailable(), [reason]);
+        agent.serve(&batches[..2]);
+        agent.check_volumes();
+        assert!(mounted.path().join("precious").exists());
+    }
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::backup::{BackupReport, BackupWork};
 use crate::copy::{CopyReport, Stamping};
 use crate::disk::FailedDisk;
 use crate::heartbeat::Heartbeat;
-use crate::transfer::{Scheme, Transfer, TransferReport};
+use crate::transfer::{MOVE_PREFIX, Scheme, Transfer, TransferReport};
 use crate::usage::UsageReport;
 
 /// A fencing token that identifies a leader, compared field by field. An agent rejects a lower
@@ -62,6 +62,14 @@ impl Order {
     #[must_use]
     pub const fn new(seq: Seq, operation_id: OperationId, operation: Operation) -> Self {
         Self { seq, operation_id, operation, stamping: None }
+    }
+
+    /// Returns whether a job of the masters has ordered it. Such an id ends with the order's own
+    /// number, which a caller who names an operation does not know.
+    #[must_use]
+    pub fn is_from_job(&self) -> bool {
+        let id = self.operation_id.as_str();
+        id.starts_with(MOVE_PREFIX) && id.ends_with(&format!(".{}", self.seq.0))
     }
 }
 

@@ -7,6 +7,9 @@ use std::fmt;
 use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
+/// The start of the ids of the operations that a job orders, apart from those with `FILL_PREFIX`.
+pub const MOVE_PREFIX: &str = "move-";
+
 /// Sequence number of a move, from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]

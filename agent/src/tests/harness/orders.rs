@@ -59,6 +59,12 @@ impl Fixture {
         let volumes = volumes.iter().map(|(id, mb)| self.volume(id, *mb)).collect();
         self.order(Operation::Destroy { volumes })
     }
+    /// Returns a DESTROY as a move orders it, or else as an operator does.
+    pub(crate) fn destroy_by(&mut self, is_job: bool, volumes: &[(&str, i64)]) -> Order {
+        let order = self.destroy(volumes);
+        let id = if is_job { format!("move-1-9.{}", order.seq) } else { "move-1".to_owned() };
+        Order { operation_id: OperationId::parse(id).unwrap(), ..order }
+    }
     pub(crate) fn grow(&mut self, id: &str, mb: i64, delta_mb: i64) -> Order {
         let (volume, addition) = (self.volume(id, mb), self.reserved(delta_mb));
         self.order(Operation::Grow { volume: volume.into(), addition: addition.into() })

@@ -35,7 +35,7 @@ mod target;
 
 use std::sync::Arc;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::{MOVE_PREFIX, MoveId};
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::types::id::{AgentId, CheckpointId, OperationId};
@@ -47,8 +47,6 @@ use crate::agents::Agent;
 use crate::command::{Effect, Rejection};
 use crate::{Moment, State};
 
-/// The start of the ids of the operations that a move orders.
-const MOVE_PREFIX: &str = "move-";
 /// Retained moves that have ended.
 const ENDED_MOVES_MAX: usize = 1_000;
 
