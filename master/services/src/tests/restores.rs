@@ -304,6 +304,25 @@ fn leftover_of_a_move_that_became_the_only_copy_needs_a_decision() {
 }
 
 #[test]
+fn unfilled_target_is_not_taken_for_the_copy_that_had_its_id() {
+    for order in [[0, 1], [1, 0]] {
+        let mut world = deployed();
+        let backup = world.state.clone();
+        world.relocate(1);
+        world.begin_move(0);
+        let target = world.state.agent(&agent(0)).unwrap();
+        let ids = Vec::from_iter(target.total.volumes().map(|it| it.volume_id().unwrap().as_str()));
+        assert_eq!(ids, ["db-0-data"]);
+        let lost = world.restore(backup);
+        order.into_iter().for_each(|number| world.rejoin(&lost, number));
+        assert_eq!(world.state.restore_conflicts(), []);
+        assert!(world.keep(0).is_err());
+        world.finish(false).unwrap();
+        assert_eq!(world.runs_on(), [agent(1)]);
+    }
+}
+
+#[test]
 fn move_continues_if_its_agents_have_not_acted() {
     let mut world = deployed();
     world.begin_move(1);

@@ -148,5 +148,7 @@ pub const PLACEMENTS: u32 = SELF_MANAGEMENT;
 pub const IMPORTS: u32 = SELF_MANAGEMENT;
 /// An instance uses an existing volume that has its id.
 pub const BORROWED_VOLUMES: u32 = SELF_MANAGEMENT;
+/// Restored masters believe an agent that calls their current copy incomplete.
+pub const REFILLED_COPIES: u32 = SELF_MANAGEMENT;
 /// The records and principals of `holdfast heal`.
 pub const HEALING: u32 = SELF_MANAGEMENT;

@@ -1,5 +1,6 @@
 //! An agent's first registration with restored masters, and its reconciliation.
 
+use agent_protocol::copy::{Contents, Fill};
 use agent_protocol::message::Registration;
 use agent_protocol::transfer::MoveId;
 use resources::containers::persistent::PersistentMap;
@@ -13,6 +14,7 @@ use crate::addons::services::holdings::owner;
 use crate::agents::reconcile::{Choice, unknown_processes};
 use crate::command::{Code, Effect, level};
 use crate::frameworks::tasks::{Process, Stopping};
+use crate::reservations::copies::CopyState;
 use crate::reservations::ownership::holds::{AgentHold, HoldCause, Stage};
 use crate::reservations::ownership::locks::LockKind;
 use crate::reservations::safeguards::volume_name;
@@ -138,9 +140,17 @@ impl State {
         }
         let is_given_up =
             |it: &&Resource| owner(it).is_some() && self.recorded_state(old, it).is_given_up();
-        let given_up: Vec<&Resource> = old.total.volumes().filter(is_given_up).collect();
+        // The volume has moved away since, and its id now belongs to the target of a move back.
+        let is_refilled = |it: &&Resource| {
+            let report = volume_name(it).and_then(|name| old.ownership.reports.get(&name));
+            self.level >= level::REFILLED_COPIES
+                && self.recorded_state(old, it) == CopyState::Current
+                && report.is_some_and(|it| it.stamp.contents == Contents::Filling(Fill::Transfer))
+        };
+        let outdated = old.total.volumes().filter(|it| is_given_up(it) || is_refilled(it));
+        let outdated: Vec<&Resource> = outdated.collect();
         let Some(agent) = self.agent_mut(&old.id) else { return effects };
-        given_up.into_iter().for_each(|volume| agent.mark_changed(volume));
+        outdated.into_iter().for_each(|volume| agent.mark_changed(volume));
         // The reconciliation cancels a pending DESTROY, which must not make its volume usable.
         for record in old.pending.values() {
             let Operation::Destroy { volumes } = &record.operation else { continue };
