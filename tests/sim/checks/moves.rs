@@ -8,7 +8,7 @@ use std::sync::Weak;
 use agent_protocol::transfer::{MoveId, Transfer, TransferStatus};
 use master::state::State;
 use master::state::jobs::{Move, Phase};
-use resources::types::id::{CheckpointId, LogIndex};
+use resources::types::id::LogIndex;
 
 use super::Violation;
 use super::services::ServiceObservations;
@@ -31,6 +31,10 @@ pub(crate) struct MoveObservations {
     data: BTreeMap<Directory, u64>,
     writes: u64,
     left_behind: BTreeSet<Directory>,
+    /// The volumes of each move on its source. Their copies may have other ids.
+    originals: BTreeMap<MoveId, Vec<String>>,
+    /// The directory that a move has copied each of them to.
+    copies: BTreeMap<(MoveId, Directory), Directory>,
     /// Whether each ended move has switched.
     ended: BTreeMap<MoveId, bool>,
     checked: LogIndex,
@@ -98,8 +102,10 @@ impl Observations {
             None => {}
         }
         let source = source_machine(transfer);
-        for volume in transfer.volumes.iter().map(volume_name) {
-            let (from, to) = ((source, volume.clone()), (machine, volume));
+        for (original, copy) in self.moves.originals[&id].clone().into_iter().zip(&transfer.volumes)
+        {
+            let (from, to) = ((source, original), (machine, volume_name(copy)));
+            self.moves.copies.insert((id, from.clone()), to.clone());
             if self.services.is_in_use(&to) {
                 self.violation
                     .get_or_insert(format!("move {id} overwrites {to:?}, which is in use"));
@@ -130,6 +136,9 @@ pub(crate) fn check(masters: &Masters, seen: &mut Observations) -> Result<(), Vi
             }
             seen.moves.checked = applied;
             let state = replica.state();
+            for job in state.running_moves() {
+                seen.moves.originals.insert(job.id, job.volumes.iter().map(volume_name).collect());
+            }
             for job in state.moves().filter(|job| !job.is_running()) {
                 let has_switched = job.phase == Phase::Finished;
                 if seen.moves.ended.insert(job.id, has_switched).is_none() && has_switched {
@@ -148,13 +157,19 @@ fn switch_keeps_the_data(
     job: &Move,
     seen: &mut Observations,
 ) -> Result<(), Violation> {
-    let machine =
-        |id: &CheckpointId| machine_number(&state.agent_by_checkpoint(id).unwrap().info.hostname);
+    let [source, target] =
+        [&job.source, &job.target].map(|it| state.agent_by_checkpoint(it).unwrap());
     for volume in job.volumes.iter().map(volume_name) {
-        let (from, to) = ((machine(&job.source), volume.clone()), (machine(&job.target), volume));
-        if seen.services.is_in_use(&from) || seen.moves.data.get(&from) != seen.moves.data.get(&to)
-        {
+        let from = (machine_number(&source.info.hostname), volume);
+        let Some(to) = seen.moves.copies.get(&(job.id, from.clone())) else {
+            return Err(format!("{job}, but it has not copied {from:?}"));
+        };
+        if seen.services.is_in_use(&from) || seen.moves.data.get(&from) != seen.moves.data.get(to) {
             return Err(format!("{job}, but {to:?} lacks the last writes to {from:?}"));
+        }
+        if !target.total.volumes().any(|it| volume_name(it) == to.1 && !target.is_inactive_copy(it))
+        {
+            return Err(format!("{job}, but {to:?} is not the current copy"));
         }
         seen.moves.left_behind.insert(from);
     }
@@ -188,6 +203,11 @@ fn reservation_is_whole(state: &State) -> Result<(), Violation> {
     let Some(job) = state.moves().find(|job| job.role.as_str() == WHOLE_ROLE) else {
         return Ok(());
     };
+    // The source has failed a CREATE that was pending at the start. The next step fails the move.
+    let source = state.agent_by_checkpoint(&job.source).unwrap();
+    if job.is_running() && !job.volumes.iter().all(|it| source.total.contains_one(it)) {
+        return Ok(());
+    }
     let usable = state.agents().map(|agent| {
         let mut own = agent.total.reserved(&job.role);
         own.subtract_all(&agent.withheld_by_moves());

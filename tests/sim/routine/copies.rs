@@ -28,7 +28,11 @@ pub(super) struct History {
     pub(super) tolerated: Vec<u64>,
     /// The versions that it has left on lost machines, until the operator chooses a copy.
     pub(super) superseded: Vec<u64>,
-    /// The same, including those on which the operator has decided. Restored masters ask again.
+    /// Whether it has yet to become ready on the copy that a job has switched it to.
+    pub(super) is_untried: bool,
+    /// The superseded versions on which it never became ready.
+    never_ready: BTreeSet<u64>,
+    /// The superseded versions, also after the operator's decision. Restored masters ask again.
     pub(super) diverged: BTreeSet<u64>,
     /// The versions that the operator has given up.
     given_up: BTreeSet<u64>,
@@ -48,7 +52,16 @@ impl History {
         self.given_up.extend(versions);
     }
 
+    /// Records a return to a superseded version, and returns whether that was the right one. Only
+    /// copies that were never ready may be passed over.
+    pub(super) fn return_to(&mut self, version: u64) -> bool {
+        let Some(at) = self.superseded.iter().rposition(|it| *it == version) else { return false };
+        self.superseded.remove(at);
+        self.superseded[at..].iter().all(|it| self.never_ready.contains(it))
+    }
+
     fn supersede(&mut self, version: u64) {
+        self.never_ready.extend(self.is_untried.then_some(version));
         self.diverged.insert(version);
         if version != EMPTY && !self.given_up.contains(&version) {
             self.superseded.push(version);

@@ -8,10 +8,11 @@ use agent_protocol::backup::{
 };
 use master::state::State;
 use master::state::jobs::backups::{Job, JobKind, JobPhase, Purpose};
+use master::state::services::Service;
 use resources::types::time::Timestamp;
 
-use super::Routine;
 use super::copies::EMPTY;
+use super::{Routine, SERVICE};
 use crate::checks::Violation;
 use crate::checks::moves::{Directory, machine_number};
 use crate::nodes::master::wall_time;
@@ -179,6 +180,10 @@ impl Routine {
                 }
             }
         }
+        for index in self.copies.indexes() {
+            let is_untried = |it: &Service| it.has_untried_copy(index.try_into().unwrap());
+            self.copies.history(index).is_untried = state.service(SERVICE).is_some_and(is_untried);
+        }
         // Restored masters list removed backups, and lack newer ones.
         let is_current = !self.copies.are_masters_restored;
         let used = state.running_jobs().filter_map(|job| job.backup.as_ref());
@@ -216,7 +221,7 @@ impl Routine {
             None if self.copies.are_masters_restored => {
                 self.copies.history(index).diverged.contains(&version)
             }
-            None => self.copies.history(index).superseded.pop() == Some(version),
+            None => self.copies.history(index).return_to(version),
         };
         let expected = self.repositories.expected.remove(&index);
         if let Some((backup, newest)) = job.backup.as_ref().zip(expected)
