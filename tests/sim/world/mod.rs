@@ -369,6 +369,9 @@ impl World {
                     .agents()
                     .map(|it| format!("m{id} has {} on {}: {}", it.id, it.info.hostname, it.total)),
             );
+            let tasks = state.frameworks().flat_map(|it| it.tasks.iter());
+            let tasks = Vec::from_iter(tasks.map(|(id, it)| format!("{id} {:?}", it.state)));
+            self.trace.push(format!("m{id} has tasks {tasks:?}"));
             self.trace.extend(state.alarms().map(|it| format!("m{id} has alarm {}", it.text)));
             self.trace.extend(state.moves().map(|it| format!("m{id} has {it}")));
             self.trace.extend(state.services().map(|it| format!("m{id} has {it:?}")));

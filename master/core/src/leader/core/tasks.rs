@@ -126,6 +126,13 @@ impl Tasks {
     pub(super) fn has_pending(&self, agent_id: &AgentId) -> bool {
         self.reports.contains_key(agent_id)
     }
+    /// Returns whether an update of the same task is not yet applied.
+    pub(super) fn has_earlier(&self, agent_id: &AgentId, update: &StatusUpdate) -> bool {
+        let Some(report) = self.reports.get(agent_id) else { return false };
+        let (framework_id, task_id, _, _, states) = key(update);
+        let first = (framework_id, task_id, None, Timestamp::default(), states);
+        report.queued.range(&first..).next().is_some_and(|it| it.0 == first.0 && it.1 == first.1)
+    }
     /// Proposes one command per waiting agent, up to the in-flight limit.
     pub(super) fn flush(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();

@@ -46,6 +46,10 @@ impl Core {
                     self.counts.messages.statuses.record(!matches!(destination, Route::Discard(_)));
                     match destination {
                         Route::Log => self.tasks.report(&agent_id, update),
+                        // An earlier update will change the task, and this one must change it back.
+                        Route::Forward if self.tasks.has_earlier(&agent_id, &update) => {
+                            self.tasks.report(&agent_id, update);
+                        }
                         Route::Forward => {
                             let StatusUpdate { framework_id, status, latest: _ } = update;
                             actions.extend(self.notify(&framework_id, Notice::Task(status), now));
