@@ -181,6 +181,22 @@ fn newest_copy_is_not_chosen_while_it_is_unavailable() {
 }
 
 #[test]
+fn copy_that_is_kept_instead_of_a_lost_one_waits_for_the_backups() {
+    let (mut world, lost) = moved();
+    let volumes = lost.agent(&agent(1)).unwrap().total.volumes().cloned().collect();
+    world.register_with(&lost, 1, false, |it| it.unavailable = volumes);
+    world.reconcile(1);
+    [0, 2].into_iter().for_each(|number| world.rejoin(&lost, number));
+    world.keep(0).unwrap();
+    world.settle();
+    world.finish(false).unwrap();
+    assert_eq!(world.runs_on(), []);
+    assert!(world.reason(0).starts_with("it had left c-S0"), "{}", world.reason(0));
+    world.keep(0).unwrap();
+    assert_eq!(world.runs_on(), [agent(0)]);
+}
+
+#[test]
 fn trash_destroys_an_unavailable_copy_only_if_it_was_never_filled() {
     let cases: [(Steps, &str, bool); 2] = [
         (|it| it.start_job(RESTORE).unwrap(), "db-0-data.2", true),

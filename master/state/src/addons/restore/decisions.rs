@@ -108,7 +108,23 @@ impl State {
             return Err(no_choice());
         }
         self.check_choice(&all, &kept, is_first_choice)?;
-        Ok(self.choose(now, &all, &kept, None))
+        let effects = self.choose(now, &all, &kept, None);
+        // The lost copy may have backups that are newer than the kept one. Only the scan after the
+        // finish finds them, and an instance that started meanwhile would displace them.
+        let is_lost_home = |it: &VolumeCopy| {
+            it.has_instance
+                && matches!(it.condition, Condition::Unavailable | Condition::Unreported)
+        };
+        if self.level >= level::LAST_COPIES
+            && !kept.has_instance
+            && all.iter().any(is_lost_home)
+            && let Some(own) = owner(&kept.volume)
+            && let Some(service) = self.addons.services.get_mut(own.service)
+            && service.definition.backup.is_some()
+        {
+            Arc::make_mut(service).unfilled.insert(own.index);
+        }
+        Ok(effects)
     }
 
     /// Checks that one of these copies can become the current one. With `may_stop`, an instance
