@@ -85,6 +85,24 @@ fn only_an_unfinished_or_replaced_copy_is_removed_when_its_missing_disk_returns(
 }
 
 #[test]
+fn a_removal_that_a_power_cut_interrupted_ends_with_the_stamp_when_the_disk_returns() {
+    let disk = temp_dir();
+    let (mut fixture, agent) = with_volume(DiskKind::Path(disk.path().to_owned()));
+    drop(agent);
+    fs::remove_dir_all(fixture.directory("a")).unwrap();
+    let (present, away) = (disk.path().join("volumes"), disk.path().join("away"));
+    fs::rename(&present, &away).unwrap();
+    let mut agent = fixture.start();
+    agent.serve(&[vec![fixture.destroy_by(true, &[("a", 64)])]]);
+    agent.check_volumes();
+
+    fs::rename(away, &present).unwrap();
+    assert!(present.join("stamps/ads/a").exists());
+    agent.check_volumes();
+    assert!(!present.join("stamps/ads/a").exists());
+}
+
+#[test]
 fn a_failed_removal_is_repeated_after_a_restart_and_spares_a_later_volume() {
     for is_reused in [false, true] {
         let (mut fixture, mut agent) = with_volume(DiskKind::Root);

@@ -64,8 +64,8 @@ impl Order {
         Self { seq, operation_id, operation, stamping: None }
     }
 
-    /// Returns whether a job of the masters has ordered it. Such an id ends with the order's own
-    /// number, which a caller who names an operation does not know.
+    /// Returns whether it has the id that a job of the masters gives its orders, which ends with
+    /// the order's own number. A caller may choose any id, so this is no proof of its origin.
     #[must_use]
     pub fn is_from_job(&self) -> bool {
         let id = self.operation_id.as_str();

@@ -8,7 +8,7 @@ use resources::resource::Resource;
 use resources::types::id::Seq;
 
 use super::directory::{IfMissing, open_parent};
-use super::stamp::Verdict;
+use super::stamp::{self, Stamp, Verdict};
 use super::{VolumeLocation, Volumes};
 
 impl Volumes {
@@ -49,7 +49,13 @@ impl Volumes {
             // The disk may be unmounted, or its stamp unreadable.
             (Ok((found, Verdict::Same | Verdict::Different)), _) => found.stamps().next().is_some(),
             (Err(Errno::NOENT), VolumeLocation::Directory { root, relative }) => {
-                open_parent(root, relative, IfMissing::Fail).is_ok()
+                let is_gone = open_parent(root, relative, IfMissing::Fail).is_ok();
+                // A power cut may have ended the first try before it removed the stamp file.
+                let is_own = |it: Stamp| it.owner == self.owner && it.seq == record.create_seq;
+                if is_gone && stamp::from_file(&location).is_some_and(is_own) {
+                    stamp::remove_file(root, relative);
+                }
+                is_gone
             }
             (Err(_), _) => false,
         }

@@ -230,6 +230,12 @@ impl Stamp {
     }
 }
 
+/// Returns the stamp in a volume's stamp file, whether or not its directory exists.
+pub(super) fn from_file(location: &VolumeLocation) -> Option<Stamp> {
+    let file = open_file(location, OFlags::RDONLY, IfMissing::Fail).ok()?;
+    read_file(file).map(|(stamp, _)| stamp)
+}
+
 /// Removes the stamp file of a volume whose directory is gone. It does so durably, because no later
 /// step looks for it.
 pub(super) fn remove_file(root: &Path, relative: &Path) {
