@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::checks::Violation;
 use crate::checks::services::{INSTANCES_MAX, MEM_MAX};
@@ -20,6 +20,8 @@ use crate::clients::operator::ClientContext;
 
 const SERVICES: [&str; 2] = ["db", "web"];
 const PAUSE: Duration = Duration::from_millis(40);
+/// How long the services get to converge on their own.
+const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(crate) struct ServiceOperator {
     random: StdRng,
@@ -50,12 +52,31 @@ impl ServiceOperator {
             self.set_active(&agent_id, "reactivate_agent").await?;
         }
         self.shared.observations.lock().services.awaits_convergence = true;
+        let since = Instant::now();
+        let mut has_restarted = false;
         while self.shared.observations.lock().services.awaits_convergence {
             sleep(PAUSE).await;
+            if !has_restarted && since.elapsed() > PATIENCE {
+                has_restarted = true;
+                self.restart_at_old_size().await?;
+            }
         }
         for name in SERVICES {
             self.request(Method::DELETE, &format!("/{name}?delete_volumes=true"), json!({}))
                 .await?;
+        }
+        Ok(())
+    }
+
+    /// An instance starts without its resize if a move or a deactivated agent is in the way. The
+    /// update then halts, and the instance's reason asks for this restart.
+    async fn restart_at_old_size(&mut self) -> Result<(), Violation> {
+        let status = self.send(HttpRequest::get("/api/v1/services/db")).await?.json();
+        for instance in status.iter().filter_map(|it| it["instances"].as_array()).flatten() {
+            if instance["reason"].as_str().is_some_and(|it| it.contains("its old size; restart")) {
+                let body = json!({"instance": instance["name"]});
+                self.request(Method::POST, "/db/restart", body).await?;
+            }
         }
         Ok(())
     }
