@@ -140,8 +140,16 @@ impl Network {
     /// # Errors
     /// Fails if nftables is unavailable.
     pub fn drop_packets_to(&self, address: &str) -> anyhow::Result<()> {
-        let port = address.rsplit(':').next().context("an address without a port")?;
-        self.filter(&format!("{FILTER}; add rule inet drill arrives tcp dport {port} drop"))
+        self.filter(&drop_rule(address)?)
+    }
+
+    /// Like [`Self::drop_packets_to`], but only for the packets of one process.
+    ///
+    /// # Errors
+    /// Fails if nftables is unavailable.
+    pub fn drop_packets_between(&self, from: Member, address: &str) -> anyhow::Result<()> {
+        self.hosts[&from].0.run(NFT, &[&drop_rule(address)?])?;
+        Ok(())
     }
 
     fn filter(&self, rules: &str) -> anyhow::Result<()> {
@@ -155,6 +163,12 @@ impl Network {
     pub async fn shutdown(mut self) {
         self.proxies.shutdown().await;
     }
+}
+
+/// Returns the nftables rules that drop all packets to the port of `address`.
+fn drop_rule(address: &str) -> anyhow::Result<String> {
+    let port = address.rsplit(':').next().context("an address without a port")?;
+    Ok(format!("{FILTER}; add rule inet drill arrives tcp dport {port} drop"))
 }
 
 /// Returns the addresses of `to` that `from` connects to.

@@ -103,7 +103,7 @@ async fn broken_paths_are_reported_and_a_leader_without_agents_hands_over() {
     expect(&dev, "status", "the cluster can lose 0 masters").await;
     network.heal().unwrap();
 
-    // Only the second master forwards, so the third does not need the leader's public port.
+    // The second master forwards. If both followers lost the port, the leader would give way.
     let masters = dev.cluster.masters();
     let wait_for_ready = async |index: usize, status: u16| {
         let probe = async || {
@@ -112,7 +112,7 @@ async fn broken_paths_are_reported_and_a_leader_without_agents_hands_over() {
         };
         wait::until("the status of /ready", DEADLINE, probe).await.unwrap();
     };
-    network.drop_packets_to(&masters[0]).unwrap();
+    network.drop_packets_between(second, &masters[0]).unwrap();
     wait_for_ready(1, 503).await;
     wait_for_ready(2, 200).await;
     network.heal().unwrap();

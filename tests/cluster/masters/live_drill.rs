@@ -70,7 +70,7 @@ async fn a_failed_successor_is_named_and_gives_the_lead_back_even_if_the_drill_i
 #[tokio::test]
 #[ignore = "system: needs the CPUs to itself"]
 async fn a_crashing_instance_and_a_dead_agent_are_skipped() {
-    let dev = DevCluster::start(3, 2);
+    let mut dev = DevCluster::start(3, 2);
     let (master, file) = (dev.leader_address().await, dev.dir().join("loop.json"));
     let service = json!({
         "name": "loop", "role": "db", "command": "sleep 2; exit 1",
@@ -92,14 +92,33 @@ async fn a_crashing_instance_and_a_dead_agent_are_skipped() {
     })
     .await
     .unwrap();
-    let (id, address) = (dev.agent_id(0).await, &dev.cluster.layout().agents[0].http);
+    let name = async |index: usize| {
+        let address = &dev.cluster.layout().agents[index].http;
+        format!("agent {} ({address})", dev.agent_id(index).await)
+    };
+    let (dead, alive) = (name(0).await, name(1).await);
 
     let (drill, _) = start_until_isolation(&dev, "--rounds=2");
     dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
     let report = report_of(drill, 0);
-    let agent = format!("agent {id} ({address}): stopped responding during the drill");
-    assert_eq!(report["skipped"], json!([agent, "loop-0: it was crashing before the drill"]));
+    let mut skipped = [
+        format!("{dead}: stopped responding during the drill"),
+        // A new leader deletes nothing until every agent has registered or timed out.
+        format!("{alive}: canaries are not removed yet; see `holdfast purge list`"),
+        "loop-0: it was crashing before the drill".to_owned(),
+    ];
+    skipped.sort();
+    assert_eq!(report["skipped"], json!(skipped));
     assert!(report["failovers"][3]["writes_gap_ms"].is_u64(), "{report}");
+
+    dev.cluster.stop_members(&[Member::Agent(0)]).await.unwrap();
+    dev.cluster.start(Member::Agent(0)).unwrap();
+    wait::until("the canaries are removed", DEADLINE, async || {
+        let left = dev.read("/api/v1/reservations?role=holdfast-drill").await;
+        if left == json!([]) { Ok(()) } else { Err(left.to_string()) }
+    })
+    .await
+    .unwrap();
 }
 
 /// Runs a command in `home`, which also has its contexts.
