@@ -179,8 +179,18 @@ fn backups() {
     );
     let job = json!({"job_id": 4, "kind": "restore", "state": "STOPPING", "service": "db",
         "role": "ads", "volumes": {}, "bytes": 0, "reason": "r", "blocked": true, "started_at": 0});
-    check(("backup-jobs", json!([job])), Warning, Kind::BackupJobBlocked, "backup cancel 4");
+    for text in ["needs attention: r", "backup cancel 4"] {
+        check(("backup-jobs", json!([job])), Warning, Kind::BackupJobBlocked, text);
+    }
     check(("backup-jobs", json!(500)), Problem, Kind::Unchecked, "the backups");
+}
+
+#[test]
+fn healing() {
+    for text in ["has started a recovery: recover db-0", "unless it was cancelled"] {
+        let change = diagnostics(&json!({"healing": {"losses": ["recover db-0"]}}));
+        check(change, Warning, Kind::HealingLostWrites, text);
+    }
 }
 
 #[test]

@@ -135,7 +135,8 @@ fn blocked(survey: &Survey, job: &BackupJob) -> Option<Finding> {
     let BackupJob { job_id, kind, service, .. } = job;
     let reason = job.reason.as_ref().filter(|_| job.blocked)?;
     let name = job.instance.as_ref().unwrap_or(service);
-    let message = format!("job {job_id} ({kind} {name}) is blocked: {reason}");
+    // Not every such job waits: a recovery continues when its lost machine returns.
+    let message = format!("job {job_id} ({kind} {name}) needs attention: {reason}");
     let advice = survey.steps(RemedyTopic::Job, &[&job_id.to_string()]).unwrap_or_else(|| {
         vec![manual("remove the cause"), Action::CancelJob { id: *job_id }.step("cancel it")].into()
     });

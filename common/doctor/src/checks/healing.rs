@@ -20,9 +20,9 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
              failed power cycle, `holdfast heal --resume` allows another",
         ),
         (
-            (Kind::HealingLostWrites, "has given up writes", listed(found.losses.iter())),
-            "tell the services' owners, and keep the lost machine's disks, which have those \
-             writes; `holdfast heal --resume` dismisses this finding",
+            (Kind::HealingLostWrites, "has started a recovery", listed(found.losses.iter())),
+            "unless it was cancelled, tell the service's owner, and keep the lost machine's disks, \
+             which have the later writes; `holdfast heal --resume` dismisses this finding",
         ),
         ((Kind::HealingPaused, "is paused", pause), "`holdfast heal --resume` ends the pause"),
     ];
