@@ -125,6 +125,7 @@ pub(crate) async fn run(
             let job = mutation.execute(client, routes::cancel_backup_job(id)).await?;
             Listing::new(job::COLUMNS, [job::cells(&job)], job.json()).print(output)?;
             if job.state == BackupJobState::Finished {
+                print_warnings(&job.warnings);
                 return Err(Failure::Conflict(format!("job {id} has finished already")));
             }
             job::note_dry_run(output, mutation.is_dry_run())

@@ -1,6 +1,7 @@
 //! Restores, clones, permissions and failures on one agent.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use reqwest::Method;
 use serde_json::json;
@@ -70,4 +71,31 @@ fn check_permissions(it: &Operator, id: &str) {
         }
     }
     assert_eq!([it.json("backup list"), it.json("backup jobs")], [json!([]), json!([])]);
+}
+
+#[tokio::test]
+#[ignore = "system: needs restic"]
+async fn a_backup_that_is_cancelled_during_its_proof_is_reported_as_unproven() {
+    let tools = tempfile::tempdir().unwrap();
+    let (restic, hold) = (tools.path().join("restic"), tools.path().join("hold"));
+    let (path, file) = (std::env::var("PATH").unwrap(), hold.display());
+    let script = format!(
+        "#!/bin/sh\nPATH='{path}'
+        case \" $* \" in *' check '*) while [ -e {file} ]; do sleep 0.1; done; esac
+        exec restic \"$@\""
+    );
+    fs::write(&restic, script).unwrap();
+    fs::set_permissions(&restic, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(&hold, "").unwrap();
+    let it = Operator::start_with(1, 2, &[&format!("--agent-flag=restic={}", restic.display())]);
+    it.run("secret set backup-key --role db --from-file backup-key.txt");
+    it.run("service apply -f db.yaml --wait");
+    it.run("backup create db-0");
+    it.until("backup list db -o json", |text| text.contains("backup_id")).await;
+
+    it.fails("backup cancel 1", "backup 1 is stored, but unproven; run `holdfast backup verify 1`");
+    fs::remove_file(hold).unwrap();
+    it.run("backup verify 1");
+    assert!(it.json("backup list db")[0]["proven_at"].is_number());
+    assert!(!it.run("backup jobs -o json").contains("unproven"));
 }

@@ -1,7 +1,7 @@
 //! Backups of a service to a directory, through the command line.
 //!
 //! - `advice.rs`: the steps for a copy that is out of reach
-//! - `commands.rs`: restores, clones, permissions and failures
+//! - `commands.rs`: restores, clones, permissions, failures and a cancelled proof
 //! - `keys.rs`: repeats of all commands, of which those for backups need the most setup
 //! - `pair.rs`: the backup and restore commands of a service
 //! - `mistakes.rs`: backups that lack the expected data

@@ -14,13 +14,22 @@ pub(super) fn warnings(state: &State, job: &Job) -> Vec<String> {
     } else if let Some(error) = job.read_error.as_ref().filter(|_| !job.is_running()) {
         found.push(format!("is unproven, and may be lost with its machine: {error}"));
     } else if job.kind != JobKind::Delete && job.phase == JobPhase::Finished {
-        let is_local =
-            state.find_backup(backup.id).is_some_and(|it| it.proof == Some(Proof::Local));
-        found
-            .extend(is_local.then(|| "is unproven: there is no other agent to read it".to_owned()));
+        found.extend(state.find_backup(backup.id).and_then(|it| missing_proof(it)));
     }
     let found = found.iter().map(|it| format!("backup {} {it}", backup.id));
     found.chain(consequences(state, job)).collect()
+}
+
+/// Returns why a finished job has not proven its backup, although no agent has failed to read it.
+fn missing_proof(backup: &Backup) -> Option<String> {
+    match backup.proof {
+        Some(Proof::Local) => Some("is unproven: there is no other agent to read it".to_owned()),
+        // A job that is cancelled during its check counts as finished, because its backup stays.
+        None if backup.stored_by.is_some() && backup.verify_error.is_none() => {
+            Some(format!("is stored, but unproven; run `holdfast backup verify {}`", backup.id))
+        }
+        Some(Proof::Read(_) | Proof::Unreadable(_)) | None => None,
+    }
 }
 
 /// Returns the reasons that a backup may lack the data that the instance needs.
