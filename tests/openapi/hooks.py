@@ -41,6 +41,12 @@ def before_load_schema(ctx: object, raw_schema: object) -> None:
 
 @schemathesis.hook
 def before_call(ctx, case, kwargs):
+    # A report on one framework does not read `guarded`. Released masters accept any value there,
+    # so an invalid one is tested on the full report.
+    query = case.query if isinstance(case.query, dict) else {}
+    is_valid = str(query.get("guarded", True)).lower() in ("true", "false")
+    if case.path == "/api/v1/diagnostics" and not is_valid:
+        query.pop("framework_id", None)
     if case.method.upper() == "GET":
         return
     if case.path in CONNECTING and case.media_type:
