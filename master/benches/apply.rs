@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use master::machine::Replica;
-use master_core::state::StateSnapshot;
-use master_core::state::command::{Command, Response, limits};
+use master_leader::state::StateSnapshot;
+use master_leader::state::command::{Command, Response, limits};
 use raft::{Batch, Machine};
 use resources::operation::Operation;
 use resources::resource::value::{Scalar, Value};

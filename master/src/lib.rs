@@ -4,7 +4,7 @@
 //! Every replica applies it to its state, and the leader sends the effects to agents and
 //! schedulers. This file starts and stops the process.
 //!
-//! - [`state`], [`allocator`], [`jobs`]: the pure core, from the `master_core` crate
+//! - [`state`], [`allocator`], [`jobs`]: the pure core, from the `master_leader` crate
 //! - [`history`], [`machine`], [`leader`]: the running replica, from the `master_replica` crate
 //! - [`services`]: the scheduler of services and the format of their files (pure)
 //! - [`api`]: HTTP, gRPC and ZooKeeper endpoints
@@ -37,7 +37,7 @@ use std::time::Duration;
 
 pub use edge::auth;
 use futures::future::BoxFuture;
-pub use master_core::{allocator, jobs, state};
+pub use master_leader::{allocator, jobs, state};
 pub use master_replica::{history, leader, machine};
 pub use master_services as services;
 use parking_lot::Mutex;

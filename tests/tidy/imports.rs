@@ -10,8 +10,8 @@ use super::{Source, assert_none, root, sources};
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
 const LAYERS: [(&str, &str); 17] = [
-    ("master/core/src", "jobs allocator leader"),
-    ("master/core/src/leader", "constraints types core"),
+    ("master/leader/src", "jobs allocator leader"),
+    ("master/leader/src/leader", "constraints types core"),
     (
         "master/src",
         "keyring authorities config restore_report diagnostics schedulers fitness metrics api \

@@ -39,7 +39,7 @@ const PURE: [(&str, &[&str]); 9] = [
         ],
     ),
     (
-        "master/core/src/allocator/mod.rs",
+        "master/leader/src/allocator/mod.rs",
         &[
             "regex",
             "resources",
@@ -50,9 +50,9 @@ const PURE: [(&str, &[&str]); 9] = [
             "self",
         ],
     ),
-    ("master/core/src/leader/types/mod.rs", LEADER_IMPORTS),
-    ("master/core/src/leader/core/mod.rs", LEADER_IMPORTS),
-    ("master/core/src/jobs/mod.rs", &["resources", "agent_protocol", "crate::state", "super"]),
+    ("master/leader/src/leader/types/mod.rs", LEADER_IMPORTS),
+    ("master/leader/src/leader/core/mod.rs", LEADER_IMPORTS),
+    ("master/leader/src/jobs/mod.rs", &["resources", "agent_protocol", "crate::state", "super"]),
     (
         "master/services/src/lib.rs",
         &[
@@ -66,9 +66,9 @@ const PURE: [(&str, &[&str]); 9] = [
             "edge::auth::user",
             "edge::input::closest",
             "crate",
-            "master_core::state",
-            "master_core::allocator",
-            "master_core::leader::types",
+            "master_leader::state",
+            "master_leader::allocator",
+            "master_leader::leader::types",
             "super",
             "self",
         ],

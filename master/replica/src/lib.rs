@@ -1,7 +1,7 @@
 //! Owns one running replica: it joins the pure cores to Raft, and runs the leader's event loop. It
 //! knows no HTTP route, flag or ACL; the crate `master` reaches it through [`leader::Handle`].
 //!
-//! Of the workspace, it may import `master_core`, `raft`, `resources` and `agent_protocol`.
+//! Of the workspace, it may import `master_leader`, `raft`, `resources` and `agent_protocol`.
 //!
 //! - [`history`]: recent events for subscribers
 //! - [`machine`]: adapts the state to the `raft` crate
@@ -11,4 +11,4 @@ pub mod history;
 pub mod leader;
 pub mod machine;
 
-use master_core::{allocator, state};
+use master_leader::{allocator, state};

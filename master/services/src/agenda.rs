@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use master_core::state::StateSnapshot;
-use master_core::state::services::{Changes, Scope};
+use master_leader::state::StateSnapshot;
+use master_leader::state::services::{Changes, Scope};
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 

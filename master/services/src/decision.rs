@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use master_core::leader::types::confirmation::Lapse;
-use master_core::state::Task;
-use master_core::state::command::service::Disruption;
-use master_core::state::reservations::copies::CopyState;
-use master_core::state::services::budget::Budget;
-use master_core::state::services::holdings::Site;
-use master_core::state::services::roster::Roster;
-use master_core::state::services::{Home, Intent, Scope};
+use master_leader::leader::types::confirmation::Lapse;
+use master_leader::state::Task;
+use master_leader::state::command::service::Disruption;
+use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::services::budget::Budget;
+use master_leader::state::services::holdings::Site;
+use master_leader::state::services::roster::Roster;
+use master_leader::state::services::{Home, Intent, Scope};
 use resources::task::TaskState;
 
 use super::instance::{Context, Facts, Phase};

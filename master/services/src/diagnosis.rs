@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use master_core::state::operations::{OperationState, name};
-use master_core::state::services::Intent;
-use master_core::state::services::cycle::StartReason;
-use master_core::state::services::holdings::owner;
+use master_leader::state::operations::{OperationState, name};
+use master_leader::state::services::Intent;
+use master_leader::state::services::cycle::StartReason;
+use master_leader::state::services::holdings::owner;
 use resources::task::sidecars::SidecarFault;
 use resources::task::{StatusSource, TaskState};
 

@@ -2,11 +2,11 @@
 
 use std::fmt::Display;
 
-use master_core::state::command::Message;
-use master_core::state::events::{EventKind, Progress, RequestKind, StopCause};
-use master_core::state::jobs::backups::JobKind;
-use master_core::state::services::ServiceVersion;
-use master_core::state::services::cycle::StartReason;
+use master_leader::state::command::Message;
+use master_leader::state::events::{EventKind, Progress, RequestKind, StopCause};
+use master_leader::state::jobs::backups::JobKind;
+use master_leader::state::services::ServiceVersion;
+use master_leader::state::services::cycle::StartReason;
 
 use super::file;
 

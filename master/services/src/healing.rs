@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use master_core::leader::types::absence::AbsenceKind;
-use master_core::state::cluster::healing::{Cycle, CyclePhase};
-use master_core::state::command::healing::VerdictKind::{self, Failed, Passed, Refused, Skipped};
+use master_leader::leader::types::absence::AbsenceKind;
+use master_leader::state::cluster::healing::{Cycle, CyclePhase};
+use master_leader::state::command::healing::VerdictKind::{self, Failed, Passed, Refused, Skipped};
 use resources::types::time::Timestamp;
 use schema::{HealRequest, HealStep, Loss};
 

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use agent_protocol::message::AgentInfo;
-use master_core::leader::types::confirmation::Lapse;
-use master_core::state::restore::StartHold;
-use master_core::state::services::choice::Chooser;
-use master_core::state::services::holdings::{Holdings, Part, Site};
-use master_core::state::services::roster::Roster;
-use master_core::state::services::{Home, InstanceRecord, Intent, Service};
-use master_core::state::{Activation, Agent, AgentStatus, Framework, Message, State, Task};
+use master_leader::leader::types::confirmation::Lapse;
+use master_leader::state::restore::StartHold;
+use master_leader::state::services::choice::Chooser;
+use master_leader::state::services::holdings::{Holdings, Part, Site};
+use master_leader::state::services::roster::Roster;
+use master_leader::state::services::{Home, InstanceRecord, Intent, Service};
+use master_leader::state::{Activation, Agent, AgentStatus, Framework, Message, State, Task};
 use resources::cluster::capability::Features;
 use resources::resource::Resource;
 use resources::task::sidecars::SidecarFault;

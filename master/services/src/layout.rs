@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use master_core::state::Agent;
-use master_core::state::jobs::room::{Room, Want};
-use master_core::state::services::Service;
-use master_core::state::services::borrowed::is_borrowed;
-use master_core::state::services::definition::{Definition, Volume};
-use master_core::state::services::holdings::{Owner, Part, split_serial};
-use master_core::state::services::ports::{database_ports, default_ports, labeled_ports, port_set};
+use master_leader::state::Agent;
+use master_leader::state::jobs::room::{Room, Want};
+use master_leader::state::services::Service;
+use master_leader::state::services::borrowed::is_borrowed;
+use master_leader::state::services::definition::{Definition, Volume};
+use master_leader::state::services::holdings::{Owner, Part, split_serial};
+use master_leader::state::services::ports::{
+    database_ports, default_ports, labeled_ports, port_set,
+};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::value::{Ranges, Scalar, Value};

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use master_core::state::Task;
-use master_core::state::command::service::{MemberStep, ServiceAction};
-use master_core::state::services::cycle::{StartReason, task_number};
-use master_core::state::services::definition::port_variable;
-use master_core::state::services::members::{DueStep, RESULT_WAIT};
-use master_core::state::services::ports::labeled_ports;
-use master_core::state::services::roster::{MemberStatus, Roster};
+use master_leader::state::Task;
+use master_leader::state::command::service::{MemberStep, ServiceAction};
+use master_leader::state::services::cycle::{StartReason, task_number};
+use master_leader::state::services::definition::port_variable;
+use master_leader::state::services::members::{DueStep, RESULT_WAIT};
+use master_leader::state::services::ports::labeled_ports;
+use master_leader::state::services::roster::{MemberStatus, Roster};
 
 use super::decision::{Decision, Instance, StopCause};
 use super::instance::{Context, Facts, agent_info, host};

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use master_core::state::services::definition::Definition;
-use master_core::state::services::{Scope, Service};
-use master_core::state::{State, Task};
+use master_leader::state::services::definition::Definition;
+use master_leader::state::services::{Scope, Service};
+use master_leader::state::{State, Task};
 use resources::containers::persistent::PersistentMap;
 use resources::task::restart_policy::{
     STABLE_AFTER, UNCHECKED_READY_AFTER, backoff, grown_grace, was_stable,

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use master_core::state::services::definition::PEERS_MAX;
-use master_core::state::services::holdings::Holdings;
-use master_core::state::services::ports::labeled_ports;
-use master_core::state::services::roster::Roster;
-use master_core::state::services::{Scope, Service};
-use master_core::state::{State, Task};
+use master_leader::state::services::definition::PEERS_MAX;
+use master_leader::state::services::holdings::Holdings;
+use master_leader::state::services::ports::labeled_ports;
+use master_leader::state::services::roster::Roster;
+use master_leader::state::services::{Scope, Service};
+use master_leader::state::{State, Task};
 use resources::cluster::capability::Features;
 use resources::containers::trie::Trie;
 use resources::types::id::AgentId;

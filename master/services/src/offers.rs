@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use master_core::leader::types::scheduler::{Demand, Offer};
-use master_core::state::Agent;
-use master_core::state::codec::encoded_bytes;
-use master_core::state::command::limits::COMMAND_BYTES_MAX;
-use master_core::state::jobs::room::Room;
-use master_core::state::services::Scope;
-use master_core::state::services::choice::Chooser;
-use master_core::state::services::cycle::DataState;
-use master_core::state::services::definition::{Definition, PEERS_MAX, port_variable};
+use master_leader::leader::types::scheduler::{Demand, Offer};
+use master_leader::state::Agent;
+use master_leader::state::codec::encoded_bytes;
+use master_leader::state::command::limits::COMMAND_BYTES_MAX;
+use master_leader::state::jobs::room::Room;
+use master_leader::state::services::Scope;
+use master_leader::state::services::choice::Chooser;
+use master_leader::state::services::cycle::DataState;
+use master_leader::state::services::definition::{Definition, PEERS_MAX, port_variable};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;

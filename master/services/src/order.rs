@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use master_core::state::Task;
-use master_core::state::services::Intent;
-use master_core::state::services::cycle::StartReason;
-use master_core::state::services::definition::StartOrder;
-use master_core::state::services::holdings::Holdings;
+use master_leader::state::Task;
+use master_leader::state::services::Intent;
+use master_leader::state::services::cycle::StartReason;
+use master_leader::state::services::definition::StartOrder;
+use master_leader::state::services::holdings::Holdings;
 use resources::task::restart_policy::UNCHECKED_READY_AFTER;
 
 use super::instance::{Context, Facts};

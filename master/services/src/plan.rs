@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use master_core::leader::types::scheduler::{Demand, Offer};
-use master_core::state::command::service::ServiceAction;
-use master_core::state::{Agent, Task};
+use master_leader::leader::types::scheduler::{Demand, Offer};
+use master_leader::state::command::service::ServiceAction;
+use master_leader::state::{Agent, Task};
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{AgentId, OfferId, TaskId};

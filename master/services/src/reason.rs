@@ -5,11 +5,11 @@ use std::fmt;
 use std::time::Duration;
 
 use agent_protocol::transfer::MoveId;
-use master_core::leader::types::confirmation::Lapse;
-use master_core::state::command::service::{Blocked, Disruption, MemberStep};
-use master_core::state::reservations::copies::CopyState;
-use master_core::state::restore::StartHold;
-use master_core::state::services::InstanceId;
+use master_leader::leader::types::confirmation::Lapse;
+use master_leader::state::command::service::{Blocked, Disruption, MemberStep};
+use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::restore::StartHold;
+use master_leader::state::services::InstanceId;
 use resources::types::id::{AgentId, CheckpointId, VolumeId};
 
 use super::instance::{Context, Facts};

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use master_core::state::Agent;
-use master_core::state::jobs::room::Room;
-use master_core::state::operations::{OperationRecord, OperationState};
-use master_core::state::services::framework_name;
+use master_leader::state::Agent;
+use master_leader::state::jobs::room::Room;
+use master_leader::state::operations::{OperationRecord, OperationState};
+use master_leader::state::services::framework_name;
 use resources::operation::Operation;
 
 use super::instance::{Context, Facts};

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use master_core::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
-use master_core::leader::types::confirmation::Lapse;
-use master_core::state::Agent;
-use master_core::state::command::service::Disruption;
-use master_core::state::services::Lifecycle;
+use master_leader::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
+use master_leader::leader::types::confirmation::Lapse;
+use master_leader::state::Agent;
+use master_leader::state::command::service::Disruption;
+use master_leader::state::services::Lifecycle;
 use resources::resource::value::Scalar;
 use resources::task::restarts::Restarts;
 use resources::task::sidecars::SidecarFault;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use master_core::state::Task;
-use master_core::state::command::service::Disruption;
-use master_core::state::services::budget::Budget;
-use master_core::state::services::roster::Roster;
+use master_leader::state::Task;
+use master_leader::state::command::service::Disruption;
+use master_leader::state::services::budget::Budget;
+use master_leader::state::services::roster::Roster;
 use resources::task::TaskState;
 
 use super::decision::{Decision, Instance, Want};

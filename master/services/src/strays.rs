@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use master_core::state::State;
-use master_core::state::reservations::safeguards::volume_name;
-use master_core::state::services::Lifecycle;
-use master_core::state::services::holdings::{Owner, Part, owner};
+use master_leader::state::State;
+use master_leader::state::reservations::safeguards::volume_name;
+use master_leader::state::services::Lifecycle;
+use master_leader::state::services::holdings::{Owner, Part, owner};
 use resources::resource::Resource;
 
 /// Maximum number of entries of one kind.

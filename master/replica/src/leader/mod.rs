@@ -5,7 +5,7 @@
 //! while it executes actions. All leader state is soft and is discarded when the term ends;
 //! anything that must survive a failover is proposed to the Raft log.
 //!
-//! - [`types`], [`core`]: the decisions, from the `master_core` crate
+//! - [`types`], [`core`]: the decisions, from the `master_leader` crate
 //! - `runtime/`: the event loop: batching, clocks, queues and leadership changes
 //! - `handle/`: the interface that the API layer uses to reach the loop and to read the state
 
@@ -17,7 +17,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use master_core::leader::{constraints, core, types};
+pub use master_leader::leader::{constraints, core, types};
 use resources::cluster::weight::Weight;
 use resources::types::role::Role;
 

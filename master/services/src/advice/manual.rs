@@ -1,6 +1,6 @@
 //! The steps that several kinds of findings share, and that need no trial.
 
-use master_core::state::{Agent, State};
+use master_leader::state::{Agent, State};
 use resources::types::id::AgentId;
 use schema::{Action, Step};
 

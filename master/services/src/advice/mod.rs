@@ -14,14 +14,14 @@ mod rescue;
 
 use std::collections::BTreeMap;
 
-use master_core::leader::types::confirmation::Lapse;
-use master_core::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
-use master_core::state::command::service::MemberStep;
-use master_core::state::command::{Command, CommandKind, Rejection, SourceAddr};
-use master_core::state::reservations::copies::CopyState;
-use master_core::state::restore::StartHold;
-use master_core::state::services::cycle::StartReason;
-use master_core::state::{Agent, Moment, Response, State};
+use master_leader::leader::types::confirmation::Lapse;
+use master_leader::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
+use master_leader::state::command::service::MemberStep;
+use master_leader::state::command::{Command, CommandKind, Rejection, SourceAddr};
+use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::restore::StartHold;
+use master_leader::state::services::cycle::StartReason;
+use master_leader::state::{Agent, Moment, Response, State};
 use resources::types::id::{AgentId, LogIndex};
 use schema::{Action, ServiceStatus, Step, Steps};
 

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use master_core::state::command::backup::{
+use master_leader::state::command::backup::{
     DataSource, JobAction, JobError, RestoreRequest, Unusable,
 };
-use master_core::state::command::restore::RestoreCommand;
-use master_core::state::command::service::{
+use master_leader::state::command::restore::RestoreCommand;
+use master_leader::state::command::service::{
     MemberStep, ServiceAction, ServiceCommand, ServiceRefusal,
 };
-use master_core::state::command::{CommandKind, Rejection};
-use master_core::state::jobs::backups::{Backup, JobKind};
-use master_core::state::reservations::copies::CopyState;
-use master_core::state::reservations::safeguards::VolumeName;
-use master_core::state::services::cycle::{DataState, StartReason};
-use master_core::state::services::holdings::Site;
-use master_core::state::{Agent, State};
+use master_leader::state::command::{CommandKind, Rejection};
+use master_leader::state::jobs::backups::{Backup, JobKind};
+use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::reservations::safeguards::VolumeName;
+use master_leader::state::services::cycle::{DataState, StartReason};
+use master_leader::state::services::holdings::Site;
+use master_leader::state::{Agent, State};
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 use schema::{Action, Loss, Step};

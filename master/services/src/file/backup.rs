@@ -1,6 +1,6 @@
 //! Reads and writes the `backup` key.
 
-use master_core::state::services::definition::{BackupPolicy, Keep};
+use master_leader::state::services::definition::{BackupPolicy, Keep};
 use schema::{BackupKeep, SecretReference, ServiceBackup, build};
 
 use super::fields::Field;

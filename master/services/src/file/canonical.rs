@@ -1,7 +1,7 @@
 //! Reads the API's form of a definition. There `command`, `env`, `ports` and `volumes` keep the
 //! types that released clients decode, and further keys hold the values that do not fit them.
 
-use master_core::state::services::definition::ITEMS_MAX;
+use master_leader::state::services::definition::ITEMS_MAX;
 
 use super::fields::Field;
 use super::tree::{Entry, Node, Value};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use edge::input::closest;
-use master_core::state::services::definition::{
+use master_leader::state::services::definition::{
     Content, Definition, File, PEERS_MAX, Probe, Process, Volume, port_variable,
 };
 use resources::task::volume_paths::LASTING_PATHS;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use master_core::state::services::definition::Definition;
+use master_leader::state::services::definition::Definition;
 use resources::types::truncate;
 use serde_json::Value;
 

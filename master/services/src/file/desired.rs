@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use edge::input::closest;
-use master_core::state::desired::{Amounts, DeclaredPlacement, Item, ItemKind, ItemName, Owner};
-use master_core::state::services::definition::{ITEMS_MAX, Spread};
+use master_leader::state::desired::{Amounts, DeclaredPlacement, Item, ItemKind, ItemName, Owner};
+use master_leader::state::services::definition::{ITEMS_MAX, Spread};
 use resources::format::parse::{self, ParsedValue};
 use resources::operation::rules::is_file_name;
 use resources::resource::lease::TTL_LABEL;

@@ -1,6 +1,6 @@
 //! A file of several services, and the errors that are found after parsing, with their lines.
 
-use master_core::state::services::definition::Definition;
+use master_leader::state::services::definition::Definition;
 
 use super::tree::{Entry, Node, Value};
 use super::{InvalidFile, definition, excerpt, roots};

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use master_core::state::desired::{DeclaredPlacement, ItemKind, amount, sum};
-use master_core::state::reservations::safeguards::Safeguard;
-use master_core::state::services::definition::Spread;
-use master_core::state::services::holdings::service_label;
-use master_core::state::{Agent, State};
+use master_leader::state::desired::{DeclaredPlacement, ItemKind, amount, sum};
+use master_leader::state::reservations::safeguards::Safeguard;
+use master_leader::state::services::definition::Spread;
+use master_leader::state::services::holdings::service_label;
+use master_leader::state::{Agent, State};
 use resources::resource::lease::TTL_LABEL;
 use resources::resource::stack::Stack;
 use resources::resource::{DiskSourceKind, Reservation, ReservationKind, Resource, standard_name};

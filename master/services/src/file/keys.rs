@@ -1,7 +1,7 @@
 //! The top-level keys of a service file. No literal or pattern here has `..`, so a stored field
 //! that is not handled does not compile.
 
-use master_core::state::services::definition::{Definition, Program, StartOrder};
+use master_leader::state::services::definition::{Definition, Program, StartOrder};
 use schema::{ServiceDefinition, build};
 
 use super::fields::Field;

@@ -35,7 +35,7 @@ mod write;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use master_core::state::services::definition::{BackupPolicy, DEFINITION_BYTES_MAX, Definition};
+use master_leader::state::services::definition::{BackupPolicy, DEFINITION_BYTES_MAX, Definition};
 
 pub use self::compare::differences;
 pub use self::documents::{Document, parse_all};

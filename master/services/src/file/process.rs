@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use edge::input::closest;
-use master_core::state::services::definition::{
+use master_leader::state::services::definition::{
     Content, File, ITEMS_MAX, Limits, Process, Program, Stop,
 };
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use edge::auth::user::UserSpec;
-use master_core::state::services::definition::{
+use master_leader::state::services::definition::{
     DiskChoice, Health, INSTANCES_MAX, ITEMS_MAX, Members, PEERS_MAX, Placement, Probe, Ready,
     Spread, StartOrder, Uri, Volume, check_name, port_variable,
 };

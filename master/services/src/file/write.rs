@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use master_core::state::services::definition::{
+use master_leader::state::services::definition::{
     Content, File, Health, Limits, Members, Placement, Probe, Process, Program, Ready, Spread,
     Stop, Uri, Volume,
 };

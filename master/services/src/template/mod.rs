@@ -14,7 +14,7 @@ pub(super) mod trial;
 
 use std::collections::BTreeMap;
 
-use master_core::state::services::definition::{Content, Definition, PEERS_MAX, Program};
+use master_leader::state::services::definition::{Content, Definition, PEERS_MAX, Program};
 use minijinja::{Error, ErrorKind, Value, context};
 use resources::resource::value::Scalar;
 use resources::task::volume_paths::placeholder;

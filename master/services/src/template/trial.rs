@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use master_core::state::services::definition::{Content, Definition};
+use master_leader::state::services::definition::{Content, Definition};
 use minijinja::Value;
 use minijinja::value::Object;
 

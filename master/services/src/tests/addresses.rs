@@ -1,8 +1,8 @@
 //! Tests where names point, which port numbers instances get, and which disks volumes get.
 
 use agent_protocol::transfer::Scheme;
-use master_core::jobs::targets::{Planner, try_move};
-use master_core::state::command::moves::MoveRequest;
+use master_leader::jobs::targets::{Planner, try_move};
+use master_leader::state::command::moves::MoveRequest;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Tests the steps after the loss of a member, and the way back from a replacement.
 
-use master_core::state::command::backup::JobAction;
-use master_core::state::services::cycle::DataState;
+use master_leader::state::command::backup::JobAction;
+use master_leader::state::services::cycle::DataState;
 
 use super::choices::{back_up_all, deployed, three_members};
 use super::recoveries::{KEEP_RETURNED, RECOVER};
@@ -240,8 +240,10 @@ fn a_step_waits_for_the_loss_and_states_its_cost() {
 
 #[test]
 fn racing_healers_get_one_cycle_and_one_rescue() {
-    use master_core::state::command::healing::HealCommand::{self, Claim, Finish, Rescue, Resume};
-    use master_core::state::command::service::{ServiceAction, ServiceCommand};
+    use master_leader::state::command::healing::HealCommand::{
+        self, Claim, Finish, Rescue, Resume,
+    };
+    use master_leader::state::command::service::{ServiceAction, ServiceCommand};
 
     let mut world = database(5, &json!({}));
     let (agent_id, instance, timeout) = (agent(1), "db-1".to_owned(), Duration::from_secs(60));

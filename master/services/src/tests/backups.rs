@@ -4,9 +4,9 @@ use agent_protocol::backup::{
     BackupReport, BackupWork, FoundRepository, Method, Repository, Snapshot, WorkKind, WorkStatus,
 };
 use agent_protocol::transfer::MoveId;
-use master_core::jobs::backups::{Coordinator, Output};
-use master_core::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
-use master_core::state::jobs::backups::Purpose;
+use master_leader::jobs::backups::{Coordinator, Output};
+use master_leader::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
+use master_leader::state::jobs::backups::Purpose;
 
 use super::recoveries::{RECOVER, RESTORE, current};
 use super::*;
@@ -19,7 +19,7 @@ pub(super) fn policy(changes: &Value) -> Value {
 }
 
 pub(super) fn cluster() -> World {
-    cluster_at(master_core::state::LEVEL)
+    cluster_at(master_leader::state::LEVEL)
 }
 
 pub(super) fn cluster_at(level: u32) -> World {

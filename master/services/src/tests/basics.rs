@@ -152,7 +152,7 @@ fn the_last_principal_to_apply_takes_over() {
     world.principal = Some(Principal::new("bob"));
     let grown = json!({"instances": 1, "volumes": [{"name": "data", "size": "96MiB"}]});
     assert!(world.define(&grown, false).unwrap_err().contains("'bob' cannot grow"));
-    world.apply(CommandKind::RaiseLevel { level: master_core::state::LEVEL });
+    world.apply(CommandKind::RaiseLevel { level: master_leader::state::LEVEL });
     world.deploy(&json!({"instances": 1, "resources": {"cpus": 1.5}}));
     assert_eq!(world.state.frameworks().next().unwrap().info.principal, world.principal);
     assert_eq!(world.status()["state"], "ready");

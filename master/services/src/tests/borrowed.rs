@@ -1,8 +1,8 @@
 //! The life cycle of an instance on a volume that its service did not make.
 
 use agent_protocol::transfer::Scheme;
-use master_core::state::command::moves::{MoveCommand, MoveSubject};
-use master_core::state::services::cycle::StartReason;
+use master_leader::state::command::moves::{MoveCommand, MoveSubject};
+use master_leader::state::services::cycle::StartReason;
 use resources::resource::{
     Label, Persistence, Reservation, ReservationKind, VolumeMode, VolumeMount,
 };

@@ -1,6 +1,6 @@
 //! Tests the disruption budget, and that instances keep running through blocked changes.
 
-use master_core::state::command::service::{Disruption, FreezeStep};
+use master_leader::state::command::service::{Disruption, FreezeStep};
 
 use super::*;
 

@@ -2,9 +2,9 @@
 
 use agent_protocol::copy::Flaw;
 use agent_protocol::message::Registration;
-use master_core::state::command::moves::MoveCommand;
-use master_core::state::reservations::copies::CopyState::{Current, InDoubt, Trashed};
-use master_core::state::reservations::copies::{CopyState, Doubt};
+use master_leader::state::command::moves::MoveCommand;
+use master_leader::state::reservations::copies::CopyState::{Current, InDoubt, Trashed};
+use master_leader::state::reservations::copies::{CopyState, Doubt};
 use resources::types::id::Seq;
 
 use super::backups::{backed_up, policy};

@@ -1,8 +1,8 @@
 //! Tests readiness, the order of starts and stops with their reasons, and stopped instances.
 
 use agent_protocol::message::Instruction;
-use master_core::state::services::cycle::StartReason;
-use master_core::state::{Presence, Task};
+use master_leader::state::services::cycle::StartReason;
+use master_leader::state::{Presence, Task};
 use prost::Message as _;
 use proto::mesos::v1;
 use resources::task::TaskStatus;

@@ -2,9 +2,9 @@
 
 use agent_protocol::copy::{Contents, Fill};
 use agent_protocol::transfer::Scheme;
-use master_core::state::command::moves::{MoveCommand, MoveSubject};
-use master_core::state::desired::{self, Catalog};
-use master_core::state::operations::transactions::Member;
+use master_leader::state::command::moves::{MoveCommand, MoveSubject};
+use master_leader::state::desired::{self, Catalog};
+use master_leader::state::operations::transactions::Member;
 
 use super::*;
 use crate::file::desired::parse;

@@ -1,8 +1,8 @@
 //! Compares passes and budgets that leave out settled instances with those of a whole service.
 
-use master_core::state::services::Scope;
-use master_core::state::services::budget::Budget;
-use master_core::state::services::definition::PEERS_MAX;
+use master_leader::state::services::Scope;
+use master_leader::state::services::budget::Budget;
+use master_leader::state::services::definition::PEERS_MAX;
 use proptest::collection::vec;
 use proptest::prelude::*;
 

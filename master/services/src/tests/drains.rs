@@ -1,9 +1,9 @@
 //! Tests the targets that drains choose, and what they leave behind.
 
 use agent_protocol::transfer::Scheme;
-use master_core::jobs::targets::Planner;
-use master_core::state::command::moves::{CopyOptions, DrainAction, DrainRequest, MoveCommand};
-use master_core::state::jobs::drains::{DrainPhase, DrainStep};
+use master_leader::jobs::targets::Planner;
+use master_leader::state::command::moves::{CopyOptions, DrainAction, DrainRequest, MoveCommand};
+use master_leader::state::jobs::drains::{DrainPhase, DrainStep};
 
 use super::desired::Rig;
 use super::*;

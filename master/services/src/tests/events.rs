@@ -1,7 +1,7 @@
 //! The events of a service, and the restart counts of its instances.
 
-use master_core::state::command::backup::JobAction;
-use master_core::state::events::EVENTS_MAX;
+use master_leader::state::command::backup::JobAction;
+use master_leader::state::events::EVENTS_MAX;
 use resources::task::restarts::Restarts;
 use resources::task::{StatusSource, TaskStatus};
 

@@ -1,8 +1,8 @@
 //! Typed reasons, the index of sites, and the choice of services for a pass. All tests of the
 //! scheduler compare each pass with the index and the agenda.
 
-use master_core::state::services::holdings::{Site, owner};
-use master_core::state::services::{InstanceId, Scope};
+use master_leader::state::services::holdings::{Site, owner};
+use master_leader::state::services::{InstanceId, Scope};
 
 use super::*;
 use crate::agenda::Agenda;
@@ -111,7 +111,8 @@ impl World {
 
     fn refreshed(&self, mut names: Names, scope: Scope) -> Names {
         self.read(|it, _| {
-            let is_connected = |task: &master_core::state::Task| (it.is_connected)(&task.agent_id);
+            let is_connected =
+                |task: &master_leader::state::Task| (it.is_connected)(&task.agent_id);
             names.refresh(
                 it.state,
                 it.service,
@@ -168,7 +169,7 @@ fn only_changed_services_and_their_dependents_are_due() {
     assert_eq!(due(&mut world), "other web");
 
     let own = world.state.agent(&agent(0)).unwrap().total.iter().find_map(owner).unwrap();
-    let other = master_core::state::services::holdings::Owner { service: "other", ..own };
+    let other = master_leader::state::services::holdings::Owner { service: "other", ..own };
     let reservation = other.reservation(&Role::parse("data").unwrap(), None);
     let resources = vec![plain("cpus:1").remove(0).push_reservation(reservation)];
     world.apply(rig::operate(

@@ -1,7 +1,7 @@
 //! Tests operations that meet a move, a failure or the remains of an earlier operation.
 
-use master_core::state::command::moves::{CopyOptions, DrainAction, DrainRequest, MoveCommand};
-use master_core::state::jobs::drains::DrainPhase;
+use master_leader::state::command::moves::{CopyOptions, DrainAction, DrainRequest, MoveCommand};
+use master_leader::state::jobs::drains::DrainPhase;
 
 use super::*;
 

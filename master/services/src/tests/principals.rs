@@ -1,8 +1,8 @@
 //! Tests the rules for principals, and the transfer of their services.
 
 use agent_protocol::account::Rights;
-use master_core::state::Rule;
-use master_core::state::cluster::principals::{PrincipalAction, PrincipalUpdate};
+use master_leader::state::Rule;
+use master_leader::state::cluster::principals::{PrincipalAction, PrincipalUpdate};
 
 use super::*;
 

@@ -6,8 +6,8 @@ use agent_protocol::backup::{
     BackupWork, Capture, FoundRepository, Snapshot, WorkKind, WorkStatus,
 };
 use agent_protocol::transfer::MoveId;
-use master_core::state::command::backup::{BackupCommand, JobAction, JobError};
-use master_core::state::jobs::backups::{Catalog, Purpose};
+use master_leader::state::command::backup::{BackupCommand, JobAction, JobError};
+use master_leader::state::jobs::backups::{Catalog, Purpose};
 
 use super::backups::{cluster, damage, fail, policy, snapshot, succeed};
 use super::recoveries::RESTORE;
@@ -67,7 +67,7 @@ impl World {
             manifest: it.manifest.clone(),
             snapshots: vec![Snapshot { origin: it.origin.clone(), ..snapshot(99 - number) }],
         });
-        let manifest: master_core::state::jobs::backups::Manifest =
+        let manifest: master_leader::state::jobs::backups::Manifest =
             serde_json::from_str(&captures[0].manifest).unwrap();
         let repository = manifest.definition.backup.unwrap().repository("db".to_owned());
         self.start_job(JobAction::Scan { repository, agent_id: None }).unwrap();

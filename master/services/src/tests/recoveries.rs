@@ -4,11 +4,11 @@ use agent_protocol::backup::WorkStatus;
 use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::Registration;
 use agent_protocol::transfer::MoveId;
-use master_core::state::command::backup::{
+use master_leader::state::command::backup::{
     BackupCommand, DataSource, JobAction, PassOutcome, RestoreRequest,
 };
-use master_core::state::command::restore::RestoreCommand;
-use master_core::state::services::definition::Definition;
+use master_leader::state::command::restore::RestoreCommand;
+use master_leader::state::services::definition::Definition;
 use resources::resource::value::Scalar;
 
 use super::backups::{backed_up, fail, policy, succeed};

@@ -3,13 +3,13 @@
 use agent_protocol::copy::{Contents, CopyReport, CopyStamp, Fill, Generation, Parent};
 use agent_protocol::message::{Fence, Registration};
 use agent_protocol::transfer::Scheme;
-use master_core::state::Agent;
-use master_core::state::agents::reconcile::Choice;
-use master_core::state::command::moves::MoveCommand;
-use master_core::state::command::restore::RestoreCommand;
-use master_core::state::reservations::copies::CopyState;
-use master_core::state::reservations::ownership::purges::Scope;
-use master_core::state::services::holdings::owner;
+use master_leader::state::Agent;
+use master_leader::state::agents::reconcile::Choice;
+use master_leader::state::command::moves::MoveCommand;
+use master_leader::state::command::restore::RestoreCommand;
+use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::reservations::ownership::purges::Scope;
+use master_leader::state::services::holdings::owner;
 use resources::task::TaskReport;
 use resources::types::id::{Incarnation, Term};
 

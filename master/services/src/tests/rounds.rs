@@ -4,8 +4,8 @@ use std::cell::RefCell;
 
 use agent_protocol::backup::{BackupWork, FoundRepository, Snapshot, WorkKind, WorkStatus};
 use agent_protocol::transfer::MoveId;
-use master_core::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
-use master_core::state::services::secrets::{Encrypted, SecretCommand, SecretId};
+use master_leader::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
+use master_leader::state::services::secrets::{Encrypted, SecretCommand, SecretId};
 
 use super::backups::{cluster_at, damage, fail, policy, snapshot, succeed};
 use super::recoveries::{RECOVER, RESTORE};
@@ -24,7 +24,7 @@ fn deployed_at(level: u32, instances: u32, backup: &Value) -> World {
 }
 
 fn deployed(instances: u32, backup: &Value) -> World {
-    deployed_at(master_core::state::LEVEL, instances, backup)
+    deployed_at(master_leader::state::LEVEL, instances, backup)
 }
 
 fn back_up(world: &mut World, index: u32, answers: &[Answer]) {

@@ -1,6 +1,6 @@
 //! Tests the rules for secrets and the updates that they start. The "ciphertext" here is the value.
 
-use master_core::state::services::secrets::{Encrypted, SecretCommand, SecretId};
+use master_leader::state::services::secrets::{Encrypted, SecretCommand, SecretId};
 use resources::types::id::{FrameworkId, TaskId};
 
 use super::*;

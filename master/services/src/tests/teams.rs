@@ -2,12 +2,12 @@
 
 use agent_protocol::account::Rights;
 use agent_protocol::team::Team;
-use master_core::state::Rule;
-use master_core::state::cluster::principals::{PrincipalAction, PrincipalUpdate};
-use master_core::state::cluster::quota::{QuotaPrecondition, QuotaUpdate};
-use master_core::state::command::backup::JobAction;
-use master_core::state::operations::transactions::{Member, TransactionId};
-use master_core::state::services::teams::TeamUpdate;
+use master_leader::state::Rule;
+use master_leader::state::cluster::principals::{PrincipalAction, PrincipalUpdate};
+use master_leader::state::cluster::quota::{QuotaPrecondition, QuotaUpdate};
+use master_leader::state::command::backup::JobAction;
+use master_leader::state::operations::transactions::{Member, TransactionId};
+use master_leader::state::services::teams::TeamUpdate;
 use resources::cluster::quota::{Quota, QuotaConfig};
 use resources::resource::quantity::{Limits, Quantities};
 use resources::resource::{Reservation, ReservationKind};

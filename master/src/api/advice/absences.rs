@@ -123,8 +123,8 @@ fn is_needed(adviser: &Adviser<'_>, agent: &Agent, it: &Affected<'_>) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use master_core::state::agents::activation::Drain;
-    use master_core::state::{Activation, Away, Presence, Silence};
+    use master_leader::state::agents::activation::Drain;
+    use master_leader::state::{Activation, Away, Presence, Silence};
     use resources::types::time::Timestamp;
 
     use super::*;

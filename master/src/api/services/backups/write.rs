@@ -257,8 +257,8 @@ mod tests {
     use std::sync::Arc;
 
     use agent_protocol::heartbeat::{Disk, Heartbeat};
-    use master_core::leader::types::confirmation::Confirmation;
-    use master_core::leader::types::event::SessionView;
+    use master_leader::leader::types::confirmation::Confirmation;
+    use master_leader::leader::types::event::SessionView;
     use resources::cluster::capability::Features;
     use resources::types::role::Role;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use master_core::leader::core::{AgentGcPolicy, Core, Pings, RemovalPolicy, Settings};
-use master_core::leader::types::event::{Action, CallId, Event, Origin, Proposal};
-use master_core::leader::types::request::{Caller, Mutation, Request};
+use master_leader::leader::core::{AgentGcPolicy, Core, Pings, RemovalPolicy, Settings};
+use master_leader::leader::types::event::{Action, CallId, Event, Origin, Proposal};
+use master_leader::leader::types::request::{Caller, Mutation, Request};
 use master_state::SourceAddr;
 use resources::types::id::Term;
 use resources::types::time::Timestamp;
@@ -18,7 +18,7 @@ fn call_that_breaks_an_invariant_is_proposed() {
     let state = corrupted();
     let mut core = Core::new(Settings {
         pings: Pings { interval: Duration::from_secs(30), missed_max: 1 },
-        allocator: master_core::allocator::Settings::default(),
+        allocator: master_leader::allocator::Settings::default(),
         offer_timeout: None,
         agent_reregister_timeout: Duration::from_secs(30),
         weights: BTreeMap::new(),

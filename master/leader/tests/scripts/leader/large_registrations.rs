@@ -1,9 +1,9 @@
 //! Tests the registration of an agent with thousands of unavailable volumes.
 
-use master_core::leader::types::event::Proposal;
-use master_core::state::codec::encoded_bytes;
-use master_core::state::command::limits::COMMAND_BYTES_MAX;
-use master_core::state::reservations::safeguards::volume_name;
+use master_leader::leader::types::event::Proposal;
+use master_leader::state::codec::encoded_bytes;
+use master_leader::state::command::limits::COMMAND_BYTES_MAX;
+use master_leader::state::reservations::safeguards::volume_name;
 
 use super::{Runner, list};
 

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion};
-use master_core::allocator::agents::Offered;
-use master_core::allocator::types::{Activity, AgentResources, FrameworkView};
-use master_core::allocator::{Allocation, Allocator, Settings};
+use master_leader::allocator::agents::Offered;
+use master_leader::allocator::types::{Activity, AgentResources, FrameworkView};
+use master_leader::allocator::{Allocation, Allocator, Settings};
 use resources::format::parse;
 use resources::set::Resources;
 use resources::types::id::{AgentId, FrameworkId};

@@ -1,6 +1,6 @@
 //! Measures the state's memory per idle agent, reservation, volume and settled operation, as growth
 //! in resident size. That includes allocator overhead. Nothing is freed between measurements. Run
-//! it with `cargo bench -p holdfast-master-core --bench memory`.
+//! it with `cargo bench -p holdfast-master-leader --bench memory`.
 #![allow(clippy::unwrap_used, reason = "a benchmark stops where it fails")]
 #![expect(clippy::print_stdout, reason = "the numbers are the output")]
 
@@ -10,8 +10,8 @@ mod rig;
 use std::fs;
 use std::sync::Arc;
 
-use master_core::state::OperationState;
-use master_core::state::command::{CommandKind, Response, limits};
+use master_leader::state::OperationState;
+use master_leader::state::command::{CommandKind, Response, limits};
 use mimalloc::MiMalloc;
 use resources::operation::Operation;
 use resources::resource::value::{Range, Ranges, Scalar, Value};

@@ -1,8 +1,8 @@
 //! Tests the statuses that masters generate: they are complete, and none reports an end too early.
 //! Framework `c-0000` is partition-aware, and `c-0001` is not.
 
-use master_core::state::command::{CommandKind, Notice, level};
-use master_core::state::{Effect, codec};
+use master_leader::state::command::{CommandKind, Notice, level};
+use master_leader::state::{Effect, codec};
 use resources::task::{TaskState, TaskStatus};
 
 use super::Runner;

@@ -41,15 +41,17 @@ use resources::task::{ExecutorName, StatusUpdate};
 use resources::types::id::{AgentId, ClusterId, LogIndex, MasterId, OperationId, Seq, Term};
 use resources::types::time::Timestamp;
 
-use master_core::allocator;
-use master_core::leader::core::{AgentGcPolicy, Core, Pings, Rate, RemovalPolicy, Settings, Share};
-use master_core::leader::types::event::{
+use master_leader::allocator;
+use master_leader::leader::core::{
+    AgentGcPolicy, Core, Pings, Rate, RemovalPolicy, Settings, Share,
+};
+use master_leader::leader::types::event::{
     Action, CallId, Event, Origin, Proposal, SessionId, WaiterId,
 };
-use master_core::leader::types::request::{Caller, Mutation, ProposeFailure, Request};
-use master_core::state::command::{Command, CommandKind, SourceAddr};
-use master_core::state::operations::transactions::{Member, TransactionId};
-use master_core::state::{Moment, State};
+use master_leader::leader::types::request::{Caller, Mutation, ProposeFailure, Request};
+use master_leader::state::command::{Command, CommandKind, SourceAddr};
+use master_leader::state::operations::transactions::{Member, TransactionId};
+use master_leader::state::{Moment, State};
 
 use super::lines::notation::list;
 use super::lines::{Line, failure, members, operation, registration, schedulers};
@@ -289,7 +291,7 @@ impl Runner {
     fn apply(
         &mut self,
         command: &Command,
-    ) -> (master_core::state::Response, Vec<master_core::state::Effect>) {
+    ) -> (master_leader::state::Response, Vec<master_leader::state::Effect>) {
         self.index += 1;
         let now = Moment { index: LogIndex(self.index), clock: self.now, wall: self.now };
         self.state.apply(now, command)

@@ -35,16 +35,16 @@ use resources::types::id::{AgentId, FrameworkId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use master_core::allocator::agents::Offered;
-use master_core::allocator::frameworks::constraints::{
+use master_leader::allocator::agents::Offered;
+use master_leader::allocator::frameworks::constraints::{
     Constraint, Constraints, Pattern, Predicate, Selector,
 };
-use master_core::allocator::obstacle::{Evidence, Finding, Holder};
-use master_core::allocator::types::{
+use master_leader::allocator::obstacle::{Evidence, Finding, Holder};
+use master_leader::allocator::types::{
     Activity, AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable,
     REFUSE_DEFAULT,
 };
-use master_core::allocator::{Allocator, Settings};
+use master_leader::allocator::{Allocator, Settings};
 use resources::cluster::quota::Quota;
 
 use super::lines::notation;

@@ -1,4 +1,4 @@
-//! The pure part of the leader. The `master` crate runs it in an event loop.
+//! The pure part of the leader. `master_replica` runs it in an event loop.
 //!
 //! - `constraints.rs`: decodes offer constraints for the allocator
 //! - `types/`: events, actions, requests and views

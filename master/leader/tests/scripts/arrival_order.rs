@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use master_core::state::Presence;
+use master_leader::state::Presence;
 use resources::task::TaskState;
 
 use super::leader::Runner;

@@ -1,6 +1,6 @@
 //! Tests of an ACCEPT beside many reservations of its role.
 
-use master_core::leader::types::event::Proposal;
+use master_leader::leader::types::event::Proposal;
 use resources::set::Resources;
 
 use super::{Runner, list};

@@ -11,9 +11,9 @@ use resources::types::id::{AgentId, FrameworkId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use master_core::allocator::agents::Offered;
-use master_core::allocator::types::{Activity, AgentResources, Capabilities, FrameworkView};
-use master_core::allocator::{Allocation, Allocator, Settings};
+use master_leader::allocator::agents::Offered;
+use master_leader::allocator::types::{Activity, AgentResources, Capabilities, FrameworkView};
+use master_leader::allocator::{Allocation, Allocator, Settings};
 
 use super::lines::notation;
 

@@ -1,6 +1,6 @@
 //! Tests when the leader assigns the transfers of a move.
 
-use master_core::jobs::{Connection, Mover, Output};
+use master_leader::jobs::{Connection, Mover, Output};
 
 use super::Runner;
 

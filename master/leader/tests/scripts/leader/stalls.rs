@@ -1,8 +1,8 @@
 //! Tests of frameworks that repeat a refused operation or hold their offers.
 
-use master_core::leader::types::event::Proposal;
-use master_core::leader::types::stalls::Stall;
-use master_core::state::command::{CommandKind, level};
+use master_leader::leader::types::event::Proposal;
+use master_leader::leader::types::stalls::Stall;
+use master_leader::state::command::{CommandKind, level};
 
 use super::Runner;
 

@@ -28,10 +28,10 @@ use resources::types::id::{
 };
 use resources::types::role::Role;
 
-use master_core::leader::types::event::{Event, RequestId};
-use master_core::leader::types::scheduler::{SchedulerCall, SchedulerRequest, SubscribeRequest};
-use master_core::state::command::accept::Step;
-use master_core::state::command::{CommandKind, SourceAddr, Subscription};
+use master_leader::leader::types::event::{Event, RequestId};
+use master_leader::leader::types::scheduler::{SchedulerCall, SchedulerRequest, SubscribeRequest};
+use master_leader::state::command::accept::Step;
+use master_leader::state::command::{CommandKind, SourceAddr, Subscription};
 
 use crate::lines::notation::list;
 use crate::lines::{Line, command};
