@@ -23,8 +23,23 @@ announce() {
   fi
 }
 
-# install_packages PACKAGE...: installs the Debian packages that are missing.
-install_packages() {
+# exclusively COMMAND...: runs an installation while no other check runs one. Apt refuses a second
+# user, and a half-installed tool must not count as present. The lock is on a directory that every
+# user can open.
+exclusively() {
+  {
+    flock 9
+    # A server that a package starts must not inherit the lock.
+    "$@" 9<&-
+  } 9<"${tools%/*}"
+}
+
+install_packages() { exclusively add_packages "$@"; }
+install_conda() { exclusively add_conda "$@"; }
+install_python() { exclusively add_python "$@"; }
+
+# add_packages PACKAGE...: installs the Debian packages that are missing.
+add_packages() {
   local package missing=() policy=/usr/sbin/policy-rc.d
   command -v apt-get >/dev/null || fail "apt-get is missing. The tests need Debian's $*"
   for package in "$@"; do
@@ -44,9 +59,9 @@ install_packages() {
   )
 }
 
-# install_conda SPEC PROGRAM...: installs a package of conda-forge, and puts only these of its
+# add_conda SPEC PROGRAM...: installs a package of conda-forge, and puts only these of its
 # programs on the PATH, so that its dependencies do not hide the system's.
-install_conda() {
+add_conda() {
   local spec=$1 prefix=$tools/${1//[^a-z0-9.]/-} manager program
   shift
   if [ ! -x "$prefix/bin/$1" ]; then
@@ -61,8 +76,8 @@ install_conda() {
   export PATH=$prefix/exported:$PATH
 }
 
-# install_python NAME==VERSION...: installs Python packages into a virtual environment.
-install_python() {
+# add_python NAME==VERSION...: installs Python packages into a virtual environment.
+add_python() {
   local missing
   [ -x $tools/python/bin/pip ] || /usr/bin/python3 -m venv $tools/python
   export PATH=$tools/python/bin:$PATH
