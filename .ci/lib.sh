@@ -112,8 +112,3 @@ agent_drills() {
   drill agents disk-full --rounds $((8 * factor))
   stop_cluster agents
 }
-
-# simulate SEEDS: runs that many seeds, from SIM_FIRST on.
-simulate() {
-  SIM_SEEDS=$1 SIM_JOBS=2 cargo test --locked --workspace --test sim -- --exact storms --nocapture
-}

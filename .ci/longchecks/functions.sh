@@ -1,0 +1,58 @@
+# shellcheck shell=bash disable=SC2154 # `.ci/lib.sh` sets `holdfast` and `scratch`.
+# The commands of `catalog.py` that take more than a line or two.
+
+build_tests() {
+  install_rust
+  cargo test --locked --workspace --no-run "$@"
+}
+
+# sim_tests ARGUMENT...: the simulation, optimized but with the assertions of a debug build.
+sim_tests() {
+  install_rust
+  cargo test --locked --workspace --test sim --profile sim \
+    --config profile.sim.debug-assertions=true --config profile.sim.overflow-checks=true "$@"
+}
+
+# simulate FIRST SEEDS
+simulate() { SIM_FIRST=$1 SIM_SEEDS=$2 SIM_JOBS=2 sim_tests -- --exact storms --nocapture; }
+
+# workload MINUTES ARGUMENT...: the examples come from the tests' build, whatever the binary is.
+workload() {
+  KEEPER=$target/debug/examples/keeper within "$1" tests/workloads/run "$holdfast" "${@:2}"
+}
+
+machine_loss() {
+  start_cluster loss
+  drill loss machine-loss --rounds 10
+  stop_cluster loss
+}
+
+bench_agents() {
+  start_cluster swarm --agents 0 --master-flag allocation-interval=100ms
+  within 10 "$holdfast" bench agents --dir "$scratch/swarm" --count 200 --reservations 10 --tasks 10
+  stop_cluster swarm
+}
+
+libmesos() {
+  install_packages default-jdk-headless g++ libsasl2-modules golang-go \
+    golang-github-mesos-mesos-go-dev
+  within 30 tests/clients/libmesos/run.sh "$holdfast"
+}
+
+openapi() {
+  install_packages default-jdk-headless maven
+  install_conda grpcurl grpcurl
+  [[ $(go env GOVERSION 2>/dev/null) > go1.26 ]] || install_conda 'go-nocgo>=1.26' go
+  within 40 tests/openapi/run "$holdfast"
+}
+
+# guest FILTER...: runs cluster tests in an emulated machine, with the binary of their own build.
+guest() {
+  local packages tests
+  mapfile -t packages < <(tests/qemu/run --packages | tr ' ' '\n')
+  install_packages "${packages[@]}"
+  install_rust
+  tests=$(build_tests --message-format=json |
+    jq -r 'select(.target.name == "cluster" and .executable) | .executable')
+  within 30 tests/qemu/run "$tests" "$holdfast" "$@"
+}
