@@ -116,7 +116,7 @@ fn every_form_of_a_bypass_is_found() {
     let forms = [
         "self.note_primary(task);",
         "known.update_locks(order);",
-        "agents.map(Agent::withheld_by_moves);",
+        "agents.map(Agent::withheld_by_jobs);",
         "self.addons.restore.is_some();",
         "state.live_tasks(service);",
     ];

@@ -8,7 +8,7 @@ use agent_protocol::backup::{BackupReport, BackupWork, Repository, WorkKind, Wor
 use agent_protocol::copy::{Contents, CopyStamp, Fill, Flaw, Generation, Parent, Stamping};
 use agent_protocol::message::{Fence, MasterMessage, Order};
 use agent_protocol::transfer::{
-    MoveId, Scheme, Secret, Source, Transfer, TransferReport, TransferStatus,
+    JobId, Scheme, Secret, Source, Transfer, TransferReport, TransferStatus,
 };
 use resources::types::id::{CheckpointId, Incarnation, LogIndex, OperationId, Seq};
 use resources::types::role::Role;
@@ -96,7 +96,7 @@ fn no_crash_separates_an_order_from_its_stamp() {
 #[test]
 fn only_the_final_pass_completes_a_moved_volume() {
     let (fixture, mut agent) = to_fill(Fill::Transfer);
-    let move_id = MoveId(1);
+    let move_id = JobId(1);
     let assign = |pass| {
         let address = "127.0.0.1:1".to_owned();
         MasterMessage::Transfers(vec![Transfer {

@@ -22,7 +22,7 @@ use crate::backup::{BackupReport, BackupWork};
 use crate::copy::{CopyReport, Stamping};
 use crate::disk::FailedDisk;
 use crate::heartbeat::Heartbeat;
-use crate::transfer::{MOVE_PREFIX, Scheme, Transfer, TransferReport};
+use crate::transfer::{JOB_PREFIX, Scheme, Transfer, TransferReport};
 use crate::usage::UsageReport;
 
 /// A fencing token that identifies a leader, compared field by field. An agent rejects a lower
@@ -69,7 +69,7 @@ impl Order {
     #[must_use]
     pub fn is_from_job(&self) -> bool {
         let id = self.operation_id.as_str();
-        id.starts_with(MOVE_PREFIX) && id.ends_with(&format!(".{}", self.seq.0))
+        id.starts_with(JOB_PREFIX) && id.ends_with(&format!(".{}", self.seq.0))
     }
 }
 

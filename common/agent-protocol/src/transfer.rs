@@ -8,14 +8,15 @@ use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
 /// The start of the ids of the operations that a job orders, apart from those with `FILL_PREFIX`.
-pub const MOVE_PREFIX: &str = "move-";
+pub const JOB_PREFIX: &str = "move-";
 
-/// Sequence number of a move, from 1.
+/// The id of a job, and of the backup that it stores, from 1. Moves and backup jobs share one
+/// sequence, because both lock resources under their ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct MoveId(pub u64);
+pub struct JobId(pub u64);
 
-impl fmt::Display for MoveId {
+impl fmt::Display for JobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -45,7 +46,7 @@ impl fmt::Debug for Secret {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transfer {
     /// The move.
-    pub move_id: MoveId,
+    pub move_id: JobId,
     /// Counts the passes of the move, from 1.
     pub pass: u32,
     /// Whether no task can change the source during this pass.
@@ -73,7 +74,7 @@ pub struct Source {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransferReport {
     /// The move.
-    pub move_id: MoveId,
+    pub move_id: JobId,
     /// The pass that the agent works on.
     pub pass: u32,
     /// Bytes that the target has received in this pass.

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use master_leader::leader::types::confirmation::Lapse;
 use master_leader::state::command::service::{Blocked, Disruption, MemberStep};
 use master_leader::state::reservations::copies::CopyState;
@@ -148,7 +148,7 @@ impl Dependency {
 #[derive(Debug, Clone)]
 pub struct RunningJob {
     /// The job's id.
-    pub id: MoveId,
+    pub id: JobId,
     pub(super) kind: JobKind,
     /// The work directory of the new volumes.
     pub(super) target: CheckpointId,

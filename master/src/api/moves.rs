@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use agent_protocol::transfer::{MoveId, Scheme, TransferReport, TransferStatus};
+use agent_protocol::transfer::{JobId, Scheme, TransferReport, TransferStatus};
 use axum::response::Response;
 use http::StatusCode;
 use resources::format::parse;
@@ -195,7 +195,7 @@ fn find<'a>(
     request: &ApiRequest,
     id: &str,
 ) -> Result<&'a Move, ApiError> {
-    let job = id.parse().ok().and_then(|number| state.find_move(MoveId(number)));
+    let job = id.parse().ok().and_then(|number| state.find_move(JobId(number)));
     let job = job.filter(|job| app.viewer(request).can_view_role(job.role.as_str()));
     job.ok_or_else(|| ApiError::NotFound("No move found with specified ID".to_owned()))
 }

@@ -222,7 +222,7 @@ impl State {
 /// An agent's resources. Jobs lock them, and a restore holds them.
 impl Agent {
     pub(crate) fn locked_by_jobs(&self) -> Resources {
-        self.withheld_by_moves()
+        self.withheld_by_jobs()
     }
 
     pub(crate) fn check_destroy_allowed(&self, volumes: &[Resource]) -> Result<(), Rejection> {
@@ -230,7 +230,7 @@ impl Agent {
     }
 
     pub(crate) fn check_resize_allowed(&self, volumes: &[Resource]) -> Result<(), Rejection> {
-        self.check_not_moving(volumes)
+        self.check_not_locked(volumes)
     }
 
     /// Neither a lock nor a stamp may pass to a later volume with the same id.

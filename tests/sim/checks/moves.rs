@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
-use agent_protocol::transfer::{MoveId, Transfer, TransferStatus};
+use agent_protocol::transfer::{JobId, Transfer, TransferStatus};
 use master::state::State;
 use master::state::jobs::{Move, Phase};
 use resources::types::id::LogIndex;
@@ -32,11 +32,11 @@ pub(crate) struct MoveObservations {
     writes: u64,
     left_behind: BTreeSet<Directory>,
     /// The volumes of each move on its source. Their copies may have other ids.
-    originals: BTreeMap<MoveId, Vec<String>>,
+    originals: BTreeMap<JobId, Vec<String>>,
     /// The directory that a move has copied each of them to.
-    copies: BTreeMap<(MoveId, Directory), Directory>,
+    copies: BTreeMap<(JobId, Directory), Directory>,
     /// Whether each ended move has switched.
-    ended: BTreeMap<MoveId, bool>,
+    ended: BTreeMap<JobId, bool>,
     checked: LogIndex,
 }
 
@@ -210,7 +210,7 @@ fn reservation_is_whole(state: &State) -> Result<(), Violation> {
     }
     let usable = state.agents().map(|agent| {
         let mut own = agent.total.reserved(&job.role);
-        own.subtract_all(&agent.withheld_by_moves());
+        own.subtract_all(&agent.withheld_by_jobs());
         own.subtract_all(&agent.disk_of_uncreated_copies());
         own.iter().map(|it| it.value.quantity().milli() / 1000).sum::<i64>()
     });
@@ -229,7 +229,7 @@ pub(crate) fn are_settled(state: &State) -> bool {
     for (agent, resource) in all {
         // The trash keeps the last copy of a volume until an operator decides.
         let is_last = || state.successor_fault(agent, resource, |_| true).is_some();
-        is_locked |= agent.move_of(resource).is_some() && !is_last();
+        is_locked |= agent.job_of(resource).is_some() && !is_last();
         reserved += usize::from(resource.reservation_role().is_some_and(|it| it.as_str() == ROLE));
     }
     state.running_moves().next().is_none() && !is_locked && reserved <= 1

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use client::schema::{Action, Step, StepKind};
 use doctor::Finding;
 use hyper::Method;
@@ -24,12 +24,12 @@ fn index(instance: &str) -> u32 {
     u32::try_from(index_of(instance)).unwrap()
 }
 
-fn from_backup(instance: &str, backup: Option<MoveId>) -> RestoreRequest {
+fn from_backup(instance: &str, backup: Option<JobId>) -> RestoreRequest {
     let (index, source) = (index(instance), backup.map_or(DataSource::Newest, DataSource::Backup));
     RestoreRequest { index, source, target: None, overrides_budget: false }
 }
 
-pub(super) fn recovery(instance: &str, backup: Option<MoveId>) -> JobAction {
+pub(super) fn recovery(instance: &str, backup: Option<JobId>) -> JobAction {
     JobAction::Recover { restore: from_backup(instance, backup), is_confirmed: true }
 }
 
@@ -194,7 +194,7 @@ impl RoutineOperator {
             self.trace(&if it.status.is_success() { it.status.to_string() } else { it.text() });
             return Ok(it.status.is_success());
         }
-        let backup = step.backup.map(MoveId);
+        let backup = step.backup.map(JobId);
         let job = match action {
             Action::Recover { instance } | Action::Restore { instance } if instance == SERVICE => {
                 let recovers = matches!(action, Action::Recover { .. });
@@ -207,14 +207,14 @@ impl RoutineOperator {
                 JobAction::KeepReturned { index: index(instance), overrides_budget: false }
             }
             Action::CreateBackup { instance } => JobAction::Backup(index(instance)),
-            Action::VerifyBackup { id } => JobAction::Verify(MoveId(*id)),
+            Action::VerifyBackup { id } => JobAction::Verify(JobId(*id)),
             Action::ScanBackups { service } => {
                 let policy = leader.1.state.service(service).unwrap().definition.backup.as_ref();
                 let repository = policy.unwrap().repository(service.clone());
                 JobAction::Scan { repository, agent_id: None }
             }
             Action::CancelJob { id } => {
-                let cancel = CommandKind::Backup(BackupCommand::Cancel(MoveId(*id)));
+                let cancel = CommandKind::Backup(BackupCommand::Cancel(JobId(*id)));
                 return Ok(self.propose(&leader.0, cancel).await);
             }
             _ => return Err(format!("nothing in this scenario calls for {action:?}")),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use agent_protocol::backup::{
     BackupReport, BackupWork, FoundRepository, Origin, Snapshot, WorkKind, WorkStatus,
 };
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::cluster::capability::Features;
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;
@@ -16,7 +16,7 @@ use resources::types::time::Timestamp;
 use super::{Connection, Dispatch, ERROR_CHARS_MAX};
 use crate::state::codec::encoded_bytes;
 use crate::state::command::backup::{
-    BackupCommand, JobAction, JobError, JobId, JobRequest, Listing, PassOutcome, Unusable,
+    BackupCommand, JobAction, JobError, JobRequest, Listing, PassOutcome, Unusable,
 };
 use crate::state::command::level;
 use crate::state::command::limits::COMMAND_BYTES_MAX;
@@ -192,7 +192,7 @@ impl Coordinator {
             let has_ended = error.is_some() || report.status == WorkStatus::Done;
             let (instance, work) = (name.clone(), (report.job, report.pass));
             let command = has_ended.then_some(BackupCommand::Probed { instance, work, error })?;
-            return self.dispatch.propose(MoveId(report.job), command, now);
+            return self.dispatch.propose(JobId(report.job), command, now);
         }
         let job = state.running_jobs().find(|job| {
             (job.id.0, job.pass) == (report.job, report.pass) && job.agent == agent.checkpoint_id

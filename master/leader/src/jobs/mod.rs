@@ -21,7 +21,7 @@ pub mod targets;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use agent_protocol::transfer::{MoveId, Source, Transfer, TransferReport, TransferStatus};
+use agent_protocol::transfer::{JobId, Source, Transfer, TransferReport, TransferStatus};
 use resources::operation::Operation;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
@@ -62,7 +62,7 @@ struct Dispatch<C, W> {
     /// The work of the agents that have any. `None` if the agent has some that it should not.
     sent: BTreeMap<AgentId, Option<Vec<W>>>,
     /// The latest proposal for each job, with its time.
-    proposed: BTreeMap<MoveId, (C, Timestamp)>,
+    proposed: BTreeMap<JobId, (C, Timestamp)>,
 }
 
 impl<C, W> Default for Dispatch<C, W> {
@@ -79,7 +79,7 @@ impl<C: Clone + PartialEq, W: Clone + PartialEq> Dispatch<C, W> {
     }
 
     /// Proposes a command, unless the same one was proposed a moment ago.
-    fn propose(&mut self, id: MoveId, command: C, now: Timestamp) -> Option<Output<C, W>> {
+    fn propose(&mut self, id: JobId, command: C, now: Timestamp) -> Option<Output<C, W>> {
         if self.proposed.get(&id).is_some_and(|(last, _)| *last == command) {
             return None;
         }
@@ -228,7 +228,7 @@ fn transfer(job: &Move, agent: &Agent, source: Option<Source>) -> Option<Transfe
         pass: job.pass,
         is_final: job.phase == Phase::Syncing,
         secret: job.request.secret.clone(),
-        volumes: agent.volumes_of_move(job.id),
+        volumes: agent.volumes_of_job(job.id),
         source,
     })
 }

@@ -3,7 +3,7 @@
 use agent_protocol::backup::{
     BackupReport, BackupWork, FoundRepository, Method, Repository, Snapshot, WorkKind, WorkStatus,
 };
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use master_leader::jobs::backups::{Coordinator, Output};
 use master_leader::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
 use master_leader::state::jobs::backups::Purpose;
@@ -147,7 +147,7 @@ impl World {
 
     #[track_caller]
     pub(super) fn expect_job(&self, id: u64, text: &str) {
-        let job = self.state.find_job(MoveId(id)).unwrap().to_string();
+        let job = self.state.find_job(JobId(id)).unwrap().to_string();
         assert!(job.contains(text), "{job}");
     }
 
@@ -188,7 +188,7 @@ fn retention_spares_the_last_good_backup_and_those_in_use() {
     assert_eq!((world.work(succeed).len(), world.listed()), (0, vec![1]));
 
     world.start_job(JobAction::Backup(0)).unwrap();
-    world.start_job(JobAction::Verify(MoveId(1))).unwrap();
+    world.start_job(JobAction::Verify(JobId(1))).unwrap();
     assert_eq!(world.work(succeed), ["c-S0: back up db-0 to /backups/db/db-0"]);
     world.work(succeed);
     assert_eq!(world.work(succeed), ["c-S1: verify a1 in /backups/db/db-0"]);
@@ -198,7 +198,7 @@ fn retention_spares_the_last_good_backup_and_those_in_use() {
     world.start_job(JobAction::Backup(0)).unwrap();
     world.work(succeed);
     world.work(succeed);
-    world.refuses_job(JobAction::Verify(MoveId(3)), "no backup 3");
+    world.refuses_job(JobAction::Verify(JobId(3)), "no backup 3");
     world.work(fail);
     world.expect_job(5, "FINISHED");
     assert!(world.state.catalogs().all(|it| it.prune_error.is_some()));
@@ -210,16 +210,16 @@ fn retention_spares_the_last_good_backup_and_those_in_use() {
 fn damaged_backup_displaces_no_good_one() {
     let mut world = backed_up(&policy(&json!({"keep": {"last": 2}})));
     world.back_up();
-    world.start_job(JobAction::Verify(MoveId(2))).unwrap();
+    world.start_job(JobAction::Verify(JobId(2))).unwrap();
     (0..3).for_each(|_| drop(world.work(fail)));
     world.back_up();
     assert_eq!(world.listed(), [1, 2, 4]);
     world.back_up();
-    world.start_job(JobAction::Verify(MoveId(1))).unwrap();
+    world.start_job(JobAction::Verify(JobId(1))).unwrap();
     world.work(succeed);
     world.back_up();
     assert_eq!(world.listed(), [1, 2, 4, 5, 7], "the later ones may share the damage");
-    world.start_job(JobAction::Verify(MoveId(7))).unwrap();
+    world.start_job(JobAction::Verify(JobId(7))).unwrap();
     world.work(succeed);
     world.back_up();
     assert_eq!(world.listed(), [7, 9]);
@@ -366,7 +366,7 @@ fn a_wrong_clock_changes_neither_the_order_nor_the_times_of_other_backups() {
             world.wall = Some(Timestamp::default() + Duration::from_secs(3600 * hour));
             world.back_up();
             let catalog = world.state.catalogs().next().unwrap();
-            assert_eq!(catalog.choose(Purpose::Current).unwrap().id, MoveId(id));
+            assert_eq!(catalog.choose(Purpose::Current).unwrap().id, JobId(id));
         }
         let all = world.state.catalogs().flat_map(|it| it.backups());
         let found: Vec<u64> = all.map(|it| it.snapshot.captured_at_ms / 3_600_000).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use agent_protocol::backup::{BackupReport, BackupWork, WorkKind, WorkStatus};
 use agent_protocol::copy::{Contents, Fill};
-use agent_protocol::transfer::{MoveId, Scheme, Transfer, TransferReport, TransferStatus};
+use agent_protocol::transfer::{JobId, Scheme, Transfer, TransferReport, TransferStatus};
 use master_leader::jobs::backups::Coordinator;
 use master_leader::jobs::{Connection, Mover, Output};
 use master_leader::state::Agent;
@@ -86,7 +86,7 @@ fn prepared(kind: Kind) -> World {
 struct Run {
     world: World,
     kind: Kind,
-    id: MoveId,
+    id: JobId,
     steps: usize,
     leader: (Mover, Coordinator),
     transfers: BTreeMap<AgentId, Vec<Transfer>>,
@@ -125,7 +125,7 @@ impl Run {
             Kind::Clone => world.start_job(world.clone_as("db")),
         };
         started.unwrap();
-        let id = MoveId(base.state.jobs().count() as u64 + 1);
+        let id = JobId(base.state.jobs().count() as u64 + 1);
         let (steps, leader, transfers, work, done, proposed, has_switched) = Default::default();
         let disks = old.into_iter().flatten().collect();
         let expected = if kind == Kind::Clone { SOURCE } else { 0 };
@@ -351,7 +351,7 @@ impl Run {
             self.world.start_job(JobAction::KeepRecovered(0)).unwrap();
         }
         if self.kind == Kind::Clone && self.world.copies_in(CopyState::Current).is_empty() {
-            let source = DataSource::Backup(MoveId(1));
+            let source = DataSource::Backup(JobId(1));
             self.world.start_job(JobAction::Restore(RestoreRequest { source, ..NEWEST })).unwrap();
             self.run_job();
         }
@@ -373,7 +373,7 @@ impl Run {
                 self.world.status()
             );
             assert!(
-                it.withheld().is_empty() && it.total.iter().all(|one| it.move_of(one).is_none())
+                it.withheld().is_empty() && it.total.iter().all(|one| it.job_of(one).is_none())
             );
         }
     }

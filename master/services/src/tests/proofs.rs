@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use agent_protocol::backup::{
     BackupWork, Capture, FoundRepository, Snapshot, WorkKind, WorkStatus,
 };
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use master_leader::state::command::backup::{BackupCommand, JobAction, JobError};
 use master_leader::state::jobs::backups::{Catalog, Purpose};
 
@@ -95,7 +95,7 @@ fn a_backup_is_proven_by_the_first_other_agent_that_can_read_it() {
     assert_eq!(world.work(succeed), ["c-S2: check a1 in /backups/db/db-0"]);
     assert_eq!(world.proven(), Some(1));
     assert_eq!(world.back_up()[1], "c-S2: check a2 in /backups/db/db-0");
-    world.start_job(JobAction::Verify(MoveId(1))).unwrap();
+    world.start_job(JobAction::Verify(JobId(1))).unwrap();
     assert_eq!(world.work(succeed), ["c-S2: verify a1 in /backups/db/db-0"]);
 
     world.disconnected.extend([agent(1), agent(2)]);
@@ -237,7 +237,7 @@ fn a_rehearsal_of_the_newest_backup_does_not_replace_it() {
     world.scan(&[&continued(&own, "rehearsal")]);
     world.refuses_job(RESTORE, "whose newest are 1 and 3");
     let delete = |id, is_forced| JobAction::Delete {
-        backups: [MoveId(id)].into(),
+        backups: [JobId(id)].into(),
         keeps_data: false,
         is_forced,
     };

@@ -3,7 +3,7 @@
 use agent_protocol::backup::WorkStatus;
 use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::Registration;
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use master_leader::state::command::backup::{
     BackupCommand, DataSource, JobAction, PassOutcome, RestoreRequest,
 };
@@ -118,7 +118,7 @@ fn restore_that_ends_early_leaves_instance_and_data_untouched() {
     type Step = fn(&mut World);
     let endings: [(Step, &str); 5] = [
         (|it| drop(it.work(fail)), "wrong password"),
-        (|it| it.apply(CommandKind::Backup(BackupCommand::Cancel(MoveId(2)))), "CANCELLED"),
+        (|it| it.apply(CommandKind::Backup(BackupCommand::Cancel(JobId(2)))), "CANCELLED"),
         (|it| it.guard_first_volume(SafeguardAction::Protect), "is protected"),
         (|it| it.apply(CommandKind::Deactivate { agent_id: agent(0) }), "deactivated"),
         (
@@ -163,7 +163,7 @@ fn replacement_and_deletion_take_precedence_and_an_update_waits() {
 fn restore_is_refused_without_room_or_with_other_volumes_or_during_a_move() {
     let mut world = current();
     let from = |source| JobAction::Restore(RestoreRequest { source, ..NEWEST });
-    world.refuses_job(from(DataSource::Backup(MoveId(9))), "no backup 9");
+    world.refuses_job(from(DataSource::Backup(JobId(9))), "no backup 9");
     world
         .refuses_job(JobAction::Restore(RestoreRequest { index: 1, ..NEWEST }), "no instance db-1");
     world.guard_first_volume(SafeguardAction::Protect);
@@ -209,7 +209,7 @@ fn report_from_before_a_restart_of_the_agent_switches_nothing() {
     world.work(|_| WorkStatus::Running);
     world.reboot(false);
     for (boot_counter, phase) in [(1, "RUNNING"), (2, "FINISHED")] {
-        let (job_id, outcome) = (MoveId(2), Box::new(PassOutcome::Done));
+        let (job_id, outcome) = (JobId(2), Box::new(PassOutcome::Done));
         world.apply(CommandKind::Backup(BackupCommand::Report {
             job_id,
             readers: Vec::new(),
@@ -229,7 +229,7 @@ fn upload_replaces_only_its_volumes_and_expires() {
         let source = DataSource::Upload(["wal".to_owned()].into());
         JobAction::Restore(RestoreRequest { source, target, ..NEWEST })
     };
-    let uploaded = |id| CommandKind::Backup(BackupCommand::Uploaded(MoveId(id)));
+    let uploaded = |id| CommandKind::Backup(BackupCommand::Uploaded(JobId(id)));
     world.refuses_job(upload(Some(agent(1))), "lacks volume 'data'");
     world.start_job(upload(None)).unwrap();
     assert!(world.try_apply(uploaded(2)).is_err(), "the volume does not exist yet");
@@ -296,7 +296,7 @@ fn returned_volume_is_neither_used_nor_destroyed_until_an_operator_decides() {
         world.reclaim();
         // Cancelling the switch back must not discard the volume as it would a new one.
         world.start_job(KEEP_RETURNED).unwrap();
-        world.apply(CommandKind::Backup(BackupCommand::Cancel(MoveId(4))));
+        world.apply(CommandKind::Backup(BackupCommand::Cancel(JobId(4))));
         assert_eq!(world.copies(), "c-S0/db-0-data? c-S1/db-0-data*");
         assert_eq!(world.reserved(0), "data/db-0-data:64");
         world.start_job(decision.clone()).unwrap();
@@ -397,7 +397,7 @@ fn recovery_skips_the_backups_of_data_that_was_given_up() {
         let mut world = current();
         world.back_up();
         for id in restored {
-            let source = DataSource::Backup(MoveId(*id));
+            let source = DataSource::Backup(JobId(*id));
             world.start_job(JobAction::Restore(RestoreRequest { source, ..NEWEST })).unwrap();
             world.complete_jobs();
         }
@@ -411,7 +411,7 @@ fn recovery_skips_the_backups_of_data_that_was_given_up() {
     let (mut world, source) = (current(), DataSource::Upload(["data".to_owned()].into()));
     world.start_job(JobAction::Restore(RestoreRequest { source, ..NEWEST })).unwrap();
     world.work(succeed);
-    world.apply(CommandKind::Backup(BackupCommand::Uploaded(MoveId(2))));
+    world.apply(CommandKind::Backup(BackupCommand::Uploaded(JobId(2))));
     world.complete_jobs();
     world.refuses_job(JobAction::Restore(NEWEST), "choose one with --backup");
     world.disconnected.insert(agent(0));
@@ -452,13 +452,13 @@ fn move_to_the_returned_machine_asks_for_the_choice_of_a_copy() {
 fn recovery_notices_that_the_lost_disk_is_back() {
     let mut world = current();
     let source =
-        |it: &World| Some(it.state.intact_source(it.state.find_job(MoveId(2))?)?.id.clone());
+        |it: &World| Some(it.state.intact_source(it.state.find_job(JobId(2))?)?.id.clone());
     world.reboot(true);
     world.start_job(RECOVER).unwrap();
     assert_eq!(source(&world), None);
     world.reboot(false);
     assert_eq!(source(&world), Some(agent(0)));
-    world.apply(CommandKind::Backup(BackupCommand::Cancel(MoveId(2))));
+    world.apply(CommandKind::Backup(BackupCommand::Cancel(JobId(2))));
     assert_eq!((source(&world), world.runs_on()), (None, vec![agent(0)]));
 }
 

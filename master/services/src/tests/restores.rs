@@ -44,7 +44,7 @@ fn report(lost: &State, holder: &Agent, volume: &Resource) -> CopyReport {
     };
     if state != CopyState::Filling {
         stamp.generation = Some(Generation { incarnation: Incarnation(1), index });
-    } else if holder.move_of(volume).and_then(|id| lost.find_move(id)).is_some() {
+    } else if holder.job_of(volume).and_then(|id| lost.find_move(id)).is_some() {
         stamp.contents = Contents::Filling(Fill::Transfer);
     } else {
         stamp.contents = Contents::Abandoned;

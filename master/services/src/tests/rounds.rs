@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use agent_protocol::backup::{BackupWork, FoundRepository, Snapshot, WorkKind, WorkStatus};
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use master_leader::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
 use master_leader::state::services::secrets::{Encrypted, SecretCommand, SecretId};
 
@@ -38,7 +38,7 @@ fn back_up_each(world: &mut World, indexes: &[u32]) {
 }
 
 fn all_from(backup: Option<u64>) -> JobAction {
-    JobAction::RestoreService { backup: backup.map(MoveId), recovers: false }
+    JobAction::RestoreService { backup: backup.map(JobId), recovers: false }
 }
 
 /// Returns the backups that a request would use.
@@ -156,7 +156,7 @@ fn a_scan_finds_the_rounds() {
         });
         old.work(succeed);
     }
-    let repository = &old.state.find_backup(MoveId(1)).unwrap().repository;
+    let repository = &old.state.find_backup(JobId(1)).unwrap().repository;
     for (level, expected) in [(level::ONE_VIEW, &[1, 3, 1, 3][..]), (level::BACKUP_PROOFS, &[])] {
         let (mut world, repository) = (cluster_at(level), repository.clone());
         world.start_job(JobAction::Scan { repository, agent_id: None }).unwrap();
@@ -270,7 +270,7 @@ fn a_rekey_changes_the_secret_when_it_succeeds() {
         world.has_probes = true;
         world.work(answer);
         world.work(|_| WorkStatus::Running);
-        let delivered = world.state.secrets_of_job(&agent(0), MoveId(3)).unwrap();
+        let delivered = world.state.secrets_of_job(&agent(0), JobId(3)).unwrap();
         assert_eq!(delivered[0].value.bytes.as_bytes(), expected.as_bytes());
         assert_eq!(delivered[0].value.key_id, "k2");
     }

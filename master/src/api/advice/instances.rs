@@ -1,6 +1,6 @@
 //! The steps for instances that cannot start, and for agents that are faulty or out of sync.
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use schema::{Action, FailedDisk, Remedy, RemedyTopic, Step};
 
 use super::{Adviser, Affected, REMEDIES_MAX};
@@ -76,7 +76,7 @@ pub(crate) fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step>
 
 /// Returns the steps for an instance that a move has stopped. A pass that hangs reports nothing, so
 /// the leader cannot tell it from a long one. A known obstacle has a remedy of its own.
-fn final_pass(adviser: &Adviser<'_>, id: MoveId) -> Vec<Step> {
+fn final_pass(adviser: &Adviser<'_>, id: JobId) -> Vec<Step> {
     let view = adviser.view;
     let job = view.state.find_move(id).filter(|job| job.phase == Phase::Syncing);
     if job.is_none_or(|job| obstacle(view, job).is_some()) {

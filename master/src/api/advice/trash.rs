@@ -94,7 +94,7 @@ fn kept_copy(
     };
     let mut steps = vec![repair];
     // The way back from a replacement or a recovery is among the steps of the instance.
-    if let Some(condition) = condition.filter(|_| agent.move_of(copy).is_some()) {
+    if let Some(condition) = condition.filter(|_| agent.job_of(copy).is_some()) {
         let text = format!(
             "{condition}, `holdfast volume restore {subject}` goes back to the data from before \
              the move"

@@ -1,6 +1,6 @@
 //! The steps for late or damaged backups, for the choice after a recovery, and for jobs that wait.
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::types::id::AgentId;
 use schema::{Action, Remedy, RemedyTopic, Step};
 
@@ -102,7 +102,7 @@ fn back_up(adviser: &Adviser<'_>, service: &Service, index: u32) -> Step {
     adviser.explained(rejection, Action::CreateBackup { instance }.step("back up its current data"))
 }
 
-fn verify(adviser: &Adviser<'_>, service: &Service, index: u32, id: MoveId) -> Step {
+fn verify(adviser: &Adviser<'_>, service: &Service, index: u32, id: JobId) -> Step {
     prerequisite(adviser, service, index).unwrap_or_else(|| {
         let rejection = adviser.rejection(adviser.job(service, JobAction::Verify(id)));
         let step = Action::VerifyBackup { id: id.0 }.step("read back the newest backup");
@@ -124,11 +124,11 @@ fn prerequisite(adviser: &Adviser<'_>, service: &Service, index: u32) -> Option<
 fn of_wait(adviser: &Adviser<'_>, wait: JobWait) -> Option<Remedy> {
     let (topic, subject, action, kind) = match wait.job {
         JobRef::Move { move_id: id } => {
-            let kind = CommandKind::Move(MoveCommand::Cancel(MoveId(id)));
+            let kind = CommandKind::Move(MoveCommand::Cancel(JobId(id)));
             (RemedyTopic::Job, id.to_string(), Action::CancelMove { id }, kind)
         }
         JobRef::Backup { job_id: id } => {
-            let kind = CommandKind::Backup(BackupCommand::Cancel(MoveId(id)));
+            let kind = CommandKind::Backup(BackupCommand::Cancel(JobId(id)));
             (RemedyTopic::Job, id.to_string(), Action::CancelJob { id }, kind)
         }
         JobRef::Drain { agent_id: agent } => {

@@ -261,7 +261,7 @@ fn volume(
         confirmed: agent.has_confirmed(&[reserved].into_iter().collect()),
         unavailable,
         protected: matches!(safeguard, Some(Safeguard::Protected)),
-        move_id: agent.move_of(reserved).map(|id| id.0),
+        move_id: agent.job_of(reserved).map(|id| id.0),
         incoming: safeguard.is_none() && !superseded && agent.is_inactive_copy(reserved)
             || agent.awaits_import(reserved),
         superseded,

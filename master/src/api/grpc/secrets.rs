@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use http::HeaderMap;
 use parking_lot::Mutex;
 use proto::convert::agent::SESSION_TOKEN;
@@ -101,7 +101,7 @@ fn restore_inputs(
 ) -> Option<Result<SecretsResponse, String>> {
     let Some(Consumer::JobId(id)) = request.consumer else { return None };
     let state = &*view.state;
-    let job = state.find_job(MoveId(id)).filter(|job| job.runs_restore_command())?;
+    let job = state.find_job(JobId(id)).filter(|job| job.runs_restore_command())?;
     let service = state.service(&job.service)?;
     let holdings = Holdings::of(state, service.name());
     let context = Context {
@@ -135,6 +135,6 @@ fn needed<'a>(
             let framework_id = FrameworkId::parse(task.framework_id).ok()?;
             state.secrets_of_task(agent_id, &framework_id, &TaskId::parse(task.task_id).ok()?)
         }
-        Consumer::JobId(id) => state.secrets_of_job(agent_id, MoveId(id)),
+        Consumer::JobId(id) => state.secrets_of_job(agent_id, JobId(id)),
     }
 }

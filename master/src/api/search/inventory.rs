@@ -103,7 +103,7 @@ impl VolumeRow<'_> {
             None if agent.superseded().any(|(_, kept)| kept == volume) => "superseded",
             None if agent.is_inactive_copy(volume) => "incoming",
             _ if agent.awaits_import(volume) => "incoming",
-            _ if agent.move_of(volume).is_some() => "moving",
+            _ if agent.job_of(volume).is_some() => "moving",
             _ if is_pending() => "pending",
             Some(Safeguard::Protected) => "protected",
             None if self.view.absence(agent).is_some() => "absent",

@@ -124,7 +124,7 @@ async fn check_volume(app: &App, request: &ApiRequest, grant: &Grant) -> Result<
     }
     let volumes = std::slice::from_ref(volume);
     agent
-        .check_not_moving(volumes)
+        .check_not_locked(volumes)
         .and_then(|()| if grant.is_import { Ok(()) } else { agent.check_imported(volumes) })
         .map_err(|it| ApiError::Rejected(Box::new(RejectionError::new(it, &app.viewer(request)))))
 }

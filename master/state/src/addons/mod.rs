@@ -22,7 +22,7 @@ use resources::containers::persistent::PersistentMap;
 use resources::types::id::Term;
 
 use self::events::EventLog;
-use self::jobs::Moves;
+use self::jobs::Jobs;
 use self::restore::RestorePhase;
 use self::services::Service;
 use self::services::index::Index;
@@ -35,7 +35,7 @@ pub(crate) struct Addons {
     pub(crate) services: Table<String, Service>,
     pub(crate) index: Index,
     pub(crate) secrets: Secrets,
-    pub(crate) moves: Moves,
+    pub(crate) jobs: Jobs,
     /// Set from a restore until an operator finishes it.
     pub(crate) restore: Option<RestorePhase>,
     /// The terms of a lost history that agents have reported. Each opens only one restore.

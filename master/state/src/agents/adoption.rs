@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::operation::conversion::apply_checkpointed;
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
@@ -39,7 +39,7 @@ pub(crate) enum Retained {
     Reserver(Stack, FrameworkId),
     Creator(VolumeName, FrameworkId),
     Safeguard(VolumeName, Safeguard),
-    Lock(MoveId, Lock),
+    Lock(JobId, Lock),
     /// Other agents already had volumes of this name, so such a volume is not its successor.
     SharedName(VolumeName),
     Import(VolumeName, Seq),

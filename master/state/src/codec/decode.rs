@@ -123,15 +123,15 @@ impl Reader {
             }
             Row::Move(job) => {
                 self.finish_agent()?;
-                self.state.addons.moves.insert(*job);
+                self.state.addons.jobs.insert_move(*job);
             }
             Row::Backup(row) => {
                 self.finish_agent()?;
-                self.state.addons.moves.backups.add_row(row).ok_or(out_of_place)?;
+                self.state.addons.jobs.backups.add_row(row).ok_or(out_of_place)?;
             }
             Row::Drain(job) => {
                 self.finish_agent()?;
-                self.state.addons.moves.drains.insert_mut(job.checkpoint_id.clone(), job);
+                self.state.addons.jobs.drains.insert_mut(job.checkpoint_id.clone(), job);
             }
             Row::Key(entry) => {
                 self.finish_agent()?;

@@ -356,8 +356,8 @@ fn last_rows(state: &State) -> impl Iterator<Item = Row> + '_ {
     transactions
         .chain(keys)
         .chain(state.moves().map(|job| Row::Move(Box::new(job.clone()))))
-        .chain(state.addons.moves.drains.values().cloned().map(Row::Drain))
-        .chain(state.addons.moves.backups.rows().map(Row::Backup))
+        .chain(state.addons.jobs.drains.values().cloned().map(Row::Drain))
+        .chain(state.addons.jobs.backups.rows().map(Row::Backup))
         .chain(frameworks::rows(state))
         .chain(quotas)
         .chain(weights)

@@ -5,7 +5,7 @@ use std::iter;
 use std::sync::Arc;
 
 use agent_protocol::copy::CopyReport;
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
 use resources::set::Resources;
@@ -26,7 +26,7 @@ pub(super) enum OwnershipRow {
     Lease(Stack, Lease),
     Claim { id: PurgeId, scope: Arc<Scope>, last_order: Seq },
     Claimed(PurgeId, Resource),
-    Lock(MoveId, Lock),
+    Lock(JobId, Lock),
     Hold(AgentHold),
     Changed(VolumeName),
     Withheld(VolumeName),

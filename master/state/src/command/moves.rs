@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use agent_protocol::transfer::{MoveId, Scheme, Secret};
+use agent_protocol::transfer::{JobId, Scheme, Secret};
 use resources::resource::Label;
 use resources::resource::stable_id::{ReservationId, reservation_id};
 use resources::resource::stack::Stack;
@@ -20,12 +20,12 @@ pub enum MoveCommand {
     /// Reserve and create on the target, and start to copy.
     Start(Box<MoveRequest>),
     /// End a move that has not switched, and discard the target's copy.
-    Cancel(MoveId),
+    Cancel(JobId),
     /// Take the steps of a move that follow from the state.
-    Advance(MoveId),
+    Advance(JobId),
     /// Record that the target has completed a pass. After the final pass, this is the switch.
     Copied {
-        move_id: MoveId,
+        move_id: JobId,
         /// The completed pass.
         pass: u32,
         /// The target's boot counter at the time of its report.
@@ -34,7 +34,7 @@ pub enum MoveCommand {
         bytes: u64,
     },
     /// End a move that an agent cannot complete.
-    Fail { move_id: MoveId, reason: String },
+    Fail { move_id: JobId, reason: String },
     /// Destroy and unreserve what ended moves have left on an agent.
     Release(AgentId),
     /// Start, advance or end the drain of an agent.

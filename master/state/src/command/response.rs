@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, FrameworkId, OperationId};
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ pub enum Response {
     /// The plan for a desired state is committed.
     Declared(Box<Report>),
     /// The move started.
-    MoveStarted { move_id: MoveId },
+    MoveStarted { move_id: JobId },
     /// The framework is subscribed.
     Subscribed {
         framework_id: FrameworkId,

@@ -71,7 +71,7 @@ impl State {
         let is_intact = it.basis.iter().all(|(agent_id, resource)| {
             self.agent(agent_id).is_some_and(|agent| {
                 agent.total.counterpart(resource) == Some(resource)
-                    && agent.move_of(resource).is_none()
+                    && agent.job_of(resource).is_none()
             })
         });
         let created = it.report.items.iter().filter(|it| it.change == ItemChange::Created);

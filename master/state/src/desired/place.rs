@@ -65,7 +65,7 @@ impl Planner<'_> {
             let mut members = BTreeSet::new();
             for (agent, part) in self.catalog.holders(&key) {
                 let is_there = !agent.is_inactive_copy(part) && !agent.is_trashed(part);
-                let is_moving = agent.move_of(part).is_some_and(|it| running.contains(&it));
+                let is_moving = agent.job_of(part).is_some_and(|it| running.contains(&it));
                 if (is_there || is_moving) && !leaving.contains(&(key.clone(), agent.id.clone())) {
                     members.insert((agent.id.clone(), is_there));
                 }

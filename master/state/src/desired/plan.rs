@@ -155,7 +155,7 @@ impl Catalog {
                 // A locked part would outdate every plan. It is an obstacle to changes of itself.
                 let agent = planner.agent(&site);
                 let parts =
-                    parts.into_iter().filter(|it| item.counts(it) && agent.move_of(it).is_none());
+                    parts.into_iter().filter(|it| item.counts(it) && agent.job_of(it).is_none());
                 step.basis.extend(parts.map(|it| (site.agent_id.clone(), it)));
             }
             planned.push(step);

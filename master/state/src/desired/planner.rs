@@ -296,7 +296,7 @@ impl<'a> Planner<'a> {
         let agent = self.agent(site);
         // A move would leave a new volume behind.
         if self.step.reports.iter().any(|it| it.change == ItemChange::Created)
-            && old.iter().any(|it| agent.move_of(it).is_some())
+            && old.iter().any(|it| agent.job_of(it).is_some())
         {
             return Err(Refusal::Blocked(site.agent_id.clone(), Obstacle::Moving));
         }

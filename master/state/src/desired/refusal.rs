@@ -97,7 +97,7 @@ impl Obstacle {
             (!agent.presence.is_present(), Self::Unreachable),
             (agent.status != AgentStatus::Registered, Self::Unreconciled),
             (is_lost, Self::Unavailable),
-            (any(&|it| agent.move_of(it).is_some()), Self::Moving),
+            (any(&|it| agent.job_of(it).is_some()), Self::Moving),
             (is_claimed, Self::Purged),
         ];
         conditions.into_iter().find_map(|(applies, it)| applies.then_some(it))

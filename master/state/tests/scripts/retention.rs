@@ -1,6 +1,6 @@
 //! Which backups the retention rules keep.
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use master_state::jobs::backups::retention::select;
 use master_state::services::definition::Keep;
 
@@ -15,7 +15,7 @@ fn each_rule_keeps_the_newest_backup_of_its_periods() {
         "2023-12-31T23:00Z",
     ];
     let millis = |it: &str| it.parse::<jiff::Timestamp>().unwrap().as_millisecond();
-    let backups = times.iter().zip(0..).map(|(it, id)| (millis(it).unsigned_abs(), MoveId(id)));
+    let backups = times.iter().zip(0..).map(|(it, id)| (millis(it).unsigned_abs(), JobId(id)));
     let (backups, none): (Vec<_>, _) = (backups.collect(), Keep::default());
     for (keep, expected) in [
         (none, &[0][..]),

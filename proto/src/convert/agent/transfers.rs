@@ -1,7 +1,7 @@
 //! Converts the messages about the transfers of moves and about backups.
 
 use agent_protocol::transfer::{
-    MoveId, Scheme, Secret, Source, Transfer, TransferReport, TransferStatus,
+    JobId, Scheme, Secret, Source, Transfer, TransferReport, TransferStatus,
 };
 use resources::format::wire::Format;
 use serde::Serialize;
@@ -50,7 +50,7 @@ impl TryFrom<wire::Transfer> for Transfer {
 
     fn try_from(transfer: wire::Transfer) -> Result<Self, InvalidWire> {
         Ok(Self {
-            move_id: MoveId(transfer.move_id),
+            move_id: JobId(transfer.move_id),
             pass: transfer.pass,
             is_final: transfer.is_final,
             secret: Secret(transfer.secret),
@@ -79,7 +79,7 @@ impl From<&TransferReport> for wire::TransferReport {
 
 impl From<wire::TransferReport> for TransferReport {
     fn from(report: wire::TransferReport) -> Self {
-        let (move_id, pass, bytes) = (MoveId(report.move_id), report.pass, report.bytes);
+        let (move_id, pass, bytes) = (JobId(report.move_id), report.pass, report.bytes);
         let status = match report.status() {
             Status::Running => TransferStatus::Running,
             Status::Retrying => TransferStatus::Retrying(report.error),

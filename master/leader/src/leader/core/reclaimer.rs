@@ -76,7 +76,7 @@ impl Reclaimer {
                 continue;
             }
             proposals.extend(expired_trash(state, agent, sessions, now).take(STEPS_MAX));
-            if agent.has_moved_to_release() {
+            if agent.has_leftovers() {
                 let kind = Box::new(CommandKind::Move(MoveCommand::Release(agent.id.clone())));
                 proposals.push(Proposal::Command { principal: None, source: None, kind });
             }

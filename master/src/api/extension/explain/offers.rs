@@ -166,7 +166,7 @@ fn withheld(agent: &Agent) -> Vec<(String, Resources)> {
     let mut holders = vec![
         ("unconfirmed operations".to_owned(), agent.unconfirmed()),
         ("the trash".to_owned(), agent.trashed().collect()),
-        ("moves".to_owned(), agent.withheld_by_moves()),
+        ("moves".to_owned(), agent.withheld_by_jobs()),
         ("unavailable volumes".to_owned(), agent.unavailable.iter().collect()),
         ("volumes that await an import".to_owned(), agent.awaiting_import().collect()),
         ("missing hardware".to_owned(), agent.lacking()),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
 use resources::types::truncate;
@@ -35,7 +35,7 @@ impl Parser<'_> {
         match body {
             StartBackupJob::Backup { instance } => self.on_instance(&instance, JobAction::Backup),
             StartBackupJob::Verify { backup_id } => {
-                self.on_backup(backup_id, JobAction::Verify(MoveId(backup_id)))
+                self.on_backup(backup_id, JobAction::Verify(JobId(backup_id)))
             }
             StartBackupJob::Delete { backup_ids, keep_data } => {
                 let first = *backup_ids
@@ -44,7 +44,7 @@ impl Parser<'_> {
                     .ok_or_else(|| {
                         ApiError::bad_request(format!("Expecting 1 to {DELETED_MAX} 'backup_ids'"))
                     })?;
-                let backups = backup_ids.into_iter().map(MoveId).collect();
+                let backups = backup_ids.into_iter().map(JobId).collect();
                 self.on_backup(
                     first,
                     JobAction::Delete {
@@ -55,7 +55,7 @@ impl Parser<'_> {
                 )
             }
             StartBackupJob::RestoreService { service, backup_id, machine_is_off: recovers } => {
-                let backup = backup_id.map(MoveId);
+                let backup = backup_id.map(JobId);
                 self.on_service(&service, JobAction::RestoreService { backup, recovers })
             }
             StartBackupJob::Rekey { service, new_password } => self
@@ -80,7 +80,7 @@ impl Parser<'_> {
                 })
             }
             StartBackupJob::Clone { service, role, name, backup_id } => {
-                self.clone_service(&service, role.as_deref(), name, backup_id.map(MoveId))
+                self.clone_service(&service, role.as_deref(), name, backup_id.map(JobId))
             }
             StartBackupJob::Scan { service, role, mut backup, agent_id } => {
                 ignore_unknown_keys(&mut backup);
@@ -101,7 +101,7 @@ impl Parser<'_> {
     }
 
     fn on_backup(&self, id: u64, action: JobAction) -> Result<JobRequest, ApiError> {
-        let found = self.view.state.find_backup(MoveId(id));
+        let found = self.view.state.find_backup(JobId(id));
         let found = found.filter(|it| self.viewer.can_view_role(it.role.as_str()));
         let text = format!("There is no backup {id}; see `holdfast backup list`");
         let backup = found.ok_or(ApiError::NotFound(text))?;
@@ -137,7 +137,7 @@ impl Parser<'_> {
         service: &str,
         role: Option<&str>,
         name: String,
-        backup: Option<MoveId>,
+        backup: Option<JobId>,
     ) -> Result<JobRequest, ApiError> {
         valid_name("service", service)?;
         valid_name("name", &name)?;
@@ -181,7 +181,7 @@ fn source(backup_id: Option<u64>, upload: Vec<String>) -> Result<DataSource, Api
     upload.iter().try_for_each(|name| valid_name("upload", name))?;
     match (backup_id, upload.len()) {
         (None, 0) => Ok(DataSource::Newest),
-        (Some(id), 0) => Ok(DataSource::Backup(MoveId(id))),
+        (Some(id), 0) => Ok(DataSource::Backup(JobId(id))),
         (None, ..=VOLUMES_MAX) => Ok(DataSource::Upload(upload.into_iter().collect())),
         _ => Err(ApiError::bad_request(format!(
             "Expecting either 'backup_id' or up to {VOLUMES_MAX} names in 'upload'"

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent_protocol::backup::WorkStatus;
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use axum::response::Response;
 use schema::{BackupJob, BackupJobState, build, filters};
 
@@ -69,7 +69,7 @@ pub(super) fn find<'a>(
     request: &ApiRequest,
     id: &str,
 ) -> Result<&'a Job, ApiError> {
-    let job = id.parse().ok().and_then(|number| state.find_job(MoveId(number)));
+    let job = id.parse().ok().and_then(|number| state.find_job(JobId(number)));
     let job = job.filter(|job| app.viewer(request).can_view_role(job.role.as_str()));
     job.ok_or_else(|| ApiError::NotFound("No such job; see `holdfast backup jobs`".to_owned()))
 }

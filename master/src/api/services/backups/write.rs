@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use agent_protocol::transfer::JobId;
 use axum::response::Response;
 use http::StatusCode;
 use resources::operation::Operation;
@@ -27,7 +28,7 @@ use crate::api::write::admin;
 use crate::auth::Action;
 use crate::diagnostics;
 use crate::leader::{Consistency, View};
-use crate::state::command::backup::{BackupCommand, DataSource, JobAction, JobId, JobRequest};
+use crate::state::command::backup::{BackupCommand, DataSource, JobAction, JobRequest};
 use crate::state::command::{CommandKind, level};
 use crate::state::jobs::backups::{Job, JobKind, Rescan};
 use crate::state::services::holdings::owner;
@@ -271,7 +272,7 @@ mod tests {
         let wanted = JobRequest {
             service: "db".to_owned(),
             role: Role::star(),
-            action: JobAction::Verify(agent_protocol::transfer::MoveId(1)),
+            action: JobAction::Verify(agent_protocol::transfer::JobId(1)),
             unusable: [(AgentId::parse("S0").unwrap(), Unusable::Disconnected)].into(),
         };
         for (seconds, has_registered, is_needed, waits) in [

@@ -1,6 +1,6 @@
 //! The stored form of an event. Its sentence is written when it is displayed.
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::types::id::{AgentId, Principal, TaskId};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::addons::jobs::backups::JobKind;
 use crate::addons::services::cycle::StartReason;
 use crate::command::Message;
-use crate::command::backup::{JobError, JobId};
+use crate::command::backup::JobError;
 use crate::command::service::MemberStep;
 use crate::values::encoded_bytes;
 
@@ -58,7 +58,7 @@ pub enum EventKind {
     /// The task's agent responds again.
     AgentReturned(AgentId),
     /// A move from the first agent to the second.
-    Move(MoveId, AgentId, AgentId, Progress<Message>),
+    Move(JobId, AgentId, AgentId, Progress<Message>),
     /// A drain of the instance's agent.
     Drain(AgentId, Progress<Message>),
     /// A job, with the backup that it reads or has stored.

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::types::id::{AgentId, CheckpointId, FrameworkId, Principal};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ pub struct DrainJob {
     /// The activation that the agent gets back if the drain is cancelled or fails.
     pub before: Activation,
     /// The moves that it has started, oldest first.
-    pub moves: Vec<MoveId>,
+    pub moves: Vec<JobId>,
     /// Whether the instance of the last move was healthy before, and so must be again.
     pub expects_health: bool,
     /// The instances that keep running until the budget lets them stop.
@@ -82,14 +82,14 @@ pub enum DrainStep<'a> {
 impl State {
     /// Returns the latest drain of each agent.
     pub fn drains(&self) -> impl Iterator<Item = (&Agent, &DrainJob)> {
-        let jobs = self.addons.moves.drains.values();
+        let jobs = self.addons.jobs.drains.values();
         jobs.filter_map(|job| Some((self.agent_by_checkpoint(&job.checkpoint_id)?, &**job)))
     }
 
     /// Returns an agent's latest drain.
     #[must_use]
     pub fn drain_of(&self, agent: &Agent) -> Option<&DrainJob> {
-        self.addons.moves.drains.get(&agent.checkpoint_id).map(Arc::as_ref)
+        self.addons.jobs.drains.get(&agent.checkpoint_id).map(Arc::as_ref)
     }
 
     /// Returns whether a drain is moving the instances of an agent.
@@ -328,11 +328,11 @@ impl State {
     }
 
     fn store_drain(&mut self, job: DrainJob) {
-        self.addons.moves.drains.insert_mut(job.checkpoint_id.clone(), Arc::new(job));
+        self.addons.jobs.drains.insert_mut(job.checkpoint_id.clone(), Arc::new(job));
         let gone =
-            self.addons.moves.drains.keys().filter(|id| self.agent_by_checkpoint(id).is_none());
+            self.addons.jobs.drains.keys().filter(|id| self.agent_by_checkpoint(id).is_none());
         for id in gone.cloned().collect::<Vec<_>>() {
-            self.addons.moves.drains.remove_mut(&id);
+            self.addons.jobs.drains.remove_mut(&id);
         }
     }
 
@@ -355,7 +355,7 @@ impl State {
         let is_retry = self.failed_moves(&job).any(|it| it.request.subject == request.subject);
         job.expects_health = is_retry && job.expects_health || self.is_available(&request.subject);
         job.moves.drain(..job.moves.len().saturating_sub(LISTED_MOVES_MAX - 1));
-        job.moves.push(self.addons.moves.next_id());
+        job.moves.push(self.addons.jobs.next_id());
         let overrides_budget = job.request.overrides_budget;
         let request = MoveRequest { overrides_budget, ..request.clone() };
         let (_, effects) = self.start_move(now, job.principal.as_ref(), &request)?;
@@ -432,7 +432,7 @@ impl State {
             return Ok((Response::Done, Vec::new()));
         }
         let result = self.reactivate(agent_id)?;
-        self.addons.moves.drains.remove_mut(&agent.checkpoint_id);
+        self.addons.jobs.drains.remove_mut(&agent.checkpoint_id);
         Ok(result)
     }
 

@@ -1,7 +1,7 @@
-//! What the locks of moves forbid: using the copy that is not current, and changing either copy
-//! while the move runs.
+//! What the locks of jobs forbid: using the copy that is not current, and changing either copy
+//! while the job runs.
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;
@@ -38,7 +38,7 @@ impl Lock {
         }
     }
 
-    /// Returns whether the lock's move has ended.
+    /// Returns whether the lock's job has ended.
     pub(super) const fn is_leftover(&self) -> bool {
         matches!(self.kind, LockKind::Discarded) || self.keeps_volumes()
     }
@@ -60,33 +60,33 @@ impl Lock {
 }
 
 impl Agent {
-    /// Returns whether a resource is the target's copy before the switch of a move, or remains of
-    /// an ended move.
+    /// Returns whether a resource is the target's copy before the switch of a job, or remains of
+    /// an ended job.
     #[must_use]
     pub fn is_inactive_copy(&self, resource: &Resource) -> bool {
         self.ownership.locks.values().any(|lock| lock.is_inactive() && lock.covers(resource))
     }
 
-    /// Returns the move that has locked a volume or left it behind.
+    /// Returns the job that has locked a volume or left it behind.
     #[must_use]
-    pub fn move_of(&self, volume: &Resource) -> Option<MoveId> {
+    pub fn job_of(&self, volume: &Resource) -> Option<JobId> {
         self.ownership.locks.iter().find(|(_, lock)| lock.covers(volume)).map(|(id, _)| *id)
     }
 
-    /// Returns this agent's copies of the volumes of a move, in the same order on both agents.
+    /// Returns this agent's copies of the volumes of a job, in the same order on both agents.
     #[must_use]
-    pub fn volumes_of_move(&self, id: MoveId) -> Vec<Resource> {
+    pub fn volumes_of_job(&self, id: JobId) -> Vec<Resource> {
         self.ownership.locks.get(&id).into_iter().flat_map(Lock::volumes).cloned().collect()
     }
 
-    /// Returns the resources that moves withhold from offers.
+    /// Returns the resources that jobs withhold from offers.
     #[must_use]
-    pub fn withheld_by_moves(&self) -> Resources {
+    pub fn withheld_by_jobs(&self) -> Resources {
         let locks = self.ownership.locks.values().filter(|lock| lock.kind != LockKind::Original);
         locks.flat_map(Lock::resources).collect()
     }
 
-    /// Returns the disk of the volumes that a move's target has failed to create. The lock still
+    /// Returns the disk of the volumes that a job's target has failed to create. The lock still
     /// names the volumes, so the leader must also keep this disk out of offers until its release.
     #[must_use]
     pub fn disk_of_uncreated_copies(&self) -> Resources {
@@ -97,11 +97,11 @@ impl Agent {
         missing.map(Resource::to_plain_disk).filter(|disk| self.total.contains_one(disk)).collect()
     }
 
-    /// Checks that no move is copying from or to these volumes.
+    /// Checks that no job is copying from or to these volumes.
     ///
     /// # Errors
     /// Names the locked volumes.
-    pub fn check_not_moving(&self, volumes: &[Resource]) -> Result<(), Rejection> {
+    pub fn check_not_locked(&self, volumes: &[Resource]) -> Result<(), Rejection> {
         let locks = || self.ownership.locks.values().filter(|lock| !lock.keeps_volumes());
         let locked = volumes.iter().filter(|volume| locks().any(|lock| lock.covers(volume)));
         self.reject_guarded(SafeguardKind::Moving, locked.cloned().collect())
@@ -149,7 +149,7 @@ impl State {
     ) -> Result<(), Rejection> {
         let agent = self.known_agent(agent_id)?;
         if action != SafeguardAction::Restore {
-            return agent.check_not_moving(volumes);
+            return agent.check_not_locked(volumes);
         }
         let has_current_copy = |volume: &&Resource| {
             let mut locks = agent.ownership.locks.values().filter(|lock| lock.covers(volume));
@@ -244,7 +244,7 @@ impl State {
 }
 
 impl Agent {
-    pub(super) fn set_lock_kind(&mut self, id: MoveId, kind: LockKind) {
+    pub(super) fn set_lock_kind(&mut self, id: JobId, kind: LockKind) {
         if let Some(lock) = self.ownership.locks.get_mut(&id) {
             lock.kind = kind;
         }

@@ -35,7 +35,7 @@ mod target;
 
 use std::sync::Arc;
 
-use agent_protocol::transfer::{MOVE_PREFIX, MoveId};
+use agent_protocol::transfer::{JOB_PREFIX, JobId};
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::types::id::{AgentId, CheckpointId, OperationId};
@@ -50,38 +50,43 @@ use crate::{Moment, State};
 /// Retained moves that have ended.
 const ENDED_MOVES_MAX: usize = 1_000;
 
-/// The moves of the cluster.
+/// The jobs of the cluster: moves, drains and backup jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Moves {
-    running: PersistentMap<MoveId, Arc<Move>>,
-    ended: PersistentMap<MoveId, Arc<Move>>,
+pub(crate) struct Jobs {
+    running_moves: PersistentMap<JobId, Arc<Move>>,
+    ended_moves: PersistentMap<JobId, Arc<Move>>,
     /// The latest drain of each agent, until the agent is reactivated.
     pub(crate) drains: PersistentMap<CheckpointId, Arc<DrainJob>>,
     pub(crate) backups: Backups,
 }
 
 /// Evicts first, so that a long job can be read after its end although its id is the lowest.
-fn insert_ended<T>(ended: &mut PersistentMap<MoveId, Arc<T>>, (id, job): (MoveId, T), max: usize) {
+fn insert_ended<T>(ended: &mut PersistentMap<JobId, Arc<T>>, (id, job): (JobId, T), max: usize) {
     if let Some(oldest) = ended.first().map(|(id, _)| *id).filter(|_| ended.size() >= max) {
         ended.remove_mut(&oldest);
     }
     ended.insert_mut(id, Arc::new(job));
 }
 
-impl Moves {
+impl Jobs {
     /// Stores a new or changed move.
-    pub(crate) fn insert(&mut self, job: Move) {
+    pub(crate) fn insert_move(&mut self, job: Move) {
         if job.is_running() {
-            self.running.insert_mut(job.id, Arc::new(job));
+            self.running_moves.insert_mut(job.id, Arc::new(job));
             return;
         }
-        self.running.remove_mut(&job.id);
-        insert_ended(&mut self.ended, (job.id, job), ENDED_MOVES_MAX);
+        self.running_moves.remove_mut(&job.id);
+        insert_ended(&mut self.ended_moves, (job.id, job), ENDED_MOVES_MAX);
     }
 
-    fn next_id(&self) -> MoveId {
-        let ids = self.running.last().into_iter().chain(self.ended.last()).map(|(id, _)| id.0);
-        MoveId(ids.chain(self.backups.last_id.map(|id| id.0)).max().unwrap_or(0) + 1)
+    fn next_id(&self) -> JobId {
+        let ids = self
+            .running_moves
+            .last()
+            .into_iter()
+            .chain(self.ended_moves.last())
+            .map(|(id, _)| id.0);
+        JobId(ids.chain(self.backups.last_id.map(|id| id.0)).max().unwrap_or(0) + 1)
     }
 }
 
@@ -91,12 +96,12 @@ impl State {
         self.agent_mut(&agent_id)
     }
 
-    /// Issues an operation for a move. It has no principal, because the reservations and volumes
+    /// Issues an operation for a job. It has no principal, because the reservations and volumes
     /// keep theirs.
-    fn order_for_move(
+    fn order_for_job(
         &mut self,
         now: Moment,
-        (prefix, id): (&str, MoveId),
+        (prefix, id): (&str, JobId),
         agent_id: &AgentId,
         operation: &Operation,
         effects: &mut Vec<Effect>,

@@ -1,8 +1,8 @@
-//! Destroys and unreserves what ended moves have left: the target's copy of a move that did not
+//! Destroys and unreserves what ended jobs have left: the target's copy of a job that did not
 //! finish, and the source's reservations of one that did. A volume that was left behind is the
 //! trash's to destroy, and its disk is unreserved afterwards.
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
@@ -16,7 +16,7 @@ use crate::{Moment, State};
 impl Agent {
     /// Returns whether `MoveCommand::Release` would release something now.
     #[must_use]
-    pub fn has_moved_to_release(&self) -> bool {
+    pub fn has_leftovers(&self) -> bool {
         self.ownership.locks.values().any(|lock| self.can_release(lock))
     }
 
@@ -42,11 +42,11 @@ impl Agent {
 
 impl State {
     /// Releases what is due on an agent.
-    pub(super) fn release_moved(&mut self, now: Moment, agent_id: &AgentId) -> Vec<Effect> {
+    pub(super) fn release_leftovers(&mut self, now: Moment, agent_id: &AgentId) -> Vec<Effect> {
         let mut effects = Vec::new();
         let Some(agent) = self.agent(agent_id) else { return effects };
         let due = agent.ownership.locks.iter().filter(|(_, lock)| agent.can_release(lock));
-        let due: Vec<(MoveId, Lock)> = due.map(|(id, lock)| (*id, lock.clone())).collect();
+        let due: Vec<(JobId, Lock)> = due.map(|(id, lock)| (*id, lock.clone())).collect();
         for (id, lock) in due {
             // The lock would reject the operations below.
             self.agent_mut(agent_id).expect("found above").ownership.locks.remove_mut(&id);
@@ -72,7 +72,7 @@ impl State {
     fn release_part(
         &mut self,
         now: Moment,
-        id: MoveId,
+        id: JobId,
         agent_id: &AgentId,
         part: &Part,
         effects: &mut Vec<Effect>,
@@ -80,7 +80,7 @@ impl State {
         if let Some(volume) = self.agent(agent_id)?.volume_named_like(&part.resource).cloned() {
             let destroy = Operation::Destroy { volumes: vec![volume] };
             if self
-                .order_for_move(now, (super::MOVE_PREFIX, id), agent_id, &destroy, effects)
+                .order_for_job(now, (super::JOB_PREFIX, id), agent_id, &destroy, effects)
                 .is_err()
             {
                 return Some(part.resource.clone());
@@ -89,8 +89,7 @@ impl State {
         let mut reserved = part.resource.to_plain_disk();
         while reserved.reservations.len() > part.depth && reserved.is_dynamically_reserved() {
             let unreserve = Operation::Unreserve { resources: vec![reserved.clone()] };
-            match self.order_for_move(now, (super::MOVE_PREFIX, id), agent_id, &unreserve, effects)
-            {
+            match self.order_for_job(now, (super::JOB_PREFIX, id), agent_id, &unreserve, effects) {
                 Ok(_) => reserved = reserved.pop_reservation(),
                 Err(Rejection::Overloaded { .. }) => return Some(reserved),
                 // The RESERVE failed on the agent, or an operator has taken the amount since.
@@ -114,10 +113,10 @@ impl State {
             lock.moved_to() == Some(&source.checkpoint_id)
                 && volumes.iter().any(|volume| lock.covers(volume))
         });
-        let older: Vec<MoveId> = older.map(|(id, _)| *id).collect();
+        let older: Vec<JobId> = older.map(|(id, _)| *id).collect();
         for id in older {
             self.agent_mut(target_id).expect("found above").set_lock_kind(id, LockKind::Discarded);
         }
-        self.release_moved(now, target_id)
+        self.release_leftovers(now, target_id)
     }
 }

@@ -1,11 +1,11 @@
 //! The step loop of all jobs. Each step follows from the state or from an agent's report, so a new
 //! leader continues where the last one stopped.
 
+use agent_protocol::transfer::JobId;
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;
 
 use crate::command::Effect;
-use crate::command::backup::JobId;
 use crate::frameworks::tasks::{Process, Stopping, TaskName, dedup_capacity_changes};
 use crate::reservations::ownership::locks::LockKind;
 use crate::{Moment, State};
@@ -86,7 +86,7 @@ impl State {
         if let Some(target) = job.target().and_then(|it| self.agent_by_checkpoint_mut(it)) {
             target.set_lock_kind(id, LockKind::Discarded);
             let target_id = target.id.clone();
-            effects.extend(self.release_moved(now, &target_id));
+            effects.extend(self.release_leftovers(now, &target_id));
         }
         job.end(self, now, phase);
         dedup_capacity_changes(effects)

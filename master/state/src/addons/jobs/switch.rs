@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, CheckpointId, Principal};
 
 use crate::addons::services::TRASH_GRACE;
-use crate::command::backup::JobId;
 use crate::command::{Effect, level};
 use crate::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::reservations::safeguards::{Safeguard, VolumeName, volume_name};
@@ -72,7 +72,7 @@ impl State {
                     agent.set_lock_kind(lock, LockKind::LeftBehind(target.clone()));
                     let source = agent.checkpoint_id.clone();
                     self.redirect_left_behind(&names, &source, target);
-                    effects.extend(self.release_moved(now, &agent_id));
+                    effects.extend(self.release_leftovers(now, &agent_id));
                 }
                 Fate::Trashed => {
                     agent.put_in_trash(&volumes, now.clock + TRASH_GRACE, principal);

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use agent_protocol::backup::FILL_PREFIX;
 use agent_protocol::copy::Fill;
+use agent_protocol::transfer::JobId;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::value::Scalar;
 use resources::types::id::{AgentId, FrameworkId, OperationId, VolumeId};
 use resources::types::role::Role;
 
-use super::MOVE_PREFIX;
+use super::JOB_PREFIX;
 use super::room::Room;
-use crate::command::backup::{JobError, JobId};
+use crate::command::backup::JobError;
 use crate::command::{Code, Effect, Rejection, level};
 use crate::operations::{OperationRecord, OperationState, name};
 use crate::reservations::ownership::locks::{Lock, LockKind, Part};
@@ -53,16 +54,15 @@ impl State {
             for length in depth + 1..=resource.reservations.len() {
                 let reservations = resource.reservations[..length].to_vec().into();
                 let resources = vec![Resource { reservations, ..resource.to_plain_disk() }];
-                operations
-                    .push((MOVE_PREFIX, Operation::Reserve { resources, source: Vec::new() }));
+                operations.push((JOB_PREFIX, Operation::Reserve { resources, source: Vec::new() }));
             }
             if let Some(volume_id) = resource.volume_id() {
                 let prefix =
-                    if target.restored.contains(&volume_id) { FILL_PREFIX } else { MOVE_PREFIX };
+                    if target.restored.contains(&volume_id) { FILL_PREFIX } else { JOB_PREFIX };
                 operations.push((prefix, Operation::Create { volumes: vec![resource.clone()] }));
             }
         }
-        let order = |(prefix, it)| self.order_for_move(now, (prefix, id), agent_id, &it, effects);
+        let order = |(prefix, it)| self.order_for_job(now, (prefix, id), agent_id, &it, effects);
         let ids = operations.into_iter().map(order).collect::<Result<_, _>>()?;
 
         let may_extend = self.level >= level::WHOLE_RESERVATIONS;

@@ -2,7 +2,7 @@
 
 use agent_protocol::copy::{Contents, Fill};
 use agent_protocol::message::Registration;
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -76,8 +76,8 @@ impl Agent {
 
     /// Removes the lock of a move, and returns its volumes. A target's copy may be incomplete, so
     /// it goes to the trash.
-    pub(super) fn remove_lock(&mut self, now: Moment, id: MoveId) -> Vec<Resource> {
-        let volumes = self.volumes_of_move(id);
+    pub(super) fn remove_lock(&mut self, now: Moment, id: JobId) -> Vec<Resource> {
+        let volumes = self.volumes_of_job(id);
         let kind = self.ownership.locks.get(&id).map(|lock| &lock.kind);
         if matches!(kind, Some(LockKind::Incoming | LockKind::Discarded)) {
             volumes.iter().for_each(|volume| self.keep_in_trash(now, volume));

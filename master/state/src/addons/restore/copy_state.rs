@@ -124,6 +124,6 @@ impl Agent {
             let refusal = ReconcileRefusal::Restore(Code::CopyUnchosen(role, id).into());
             return Err(Rejection::Reconcile { agent_id: self.id.clone(), refusal });
         }
-        self.check_not_moving(volumes)
+        self.check_not_locked(volumes)
     }
 }

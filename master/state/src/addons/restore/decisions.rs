@@ -150,7 +150,7 @@ impl State {
             if agent.status.difference().is_some() {
                 return Err(refusal(&agent.id, Code::CopyUnreconciled));
             }
-            agent.check_not_moving(volume)?;
+            agent.check_not_locked(volume)?;
             if copy != kept {
                 agent.check_no_safeguard(SafeguardKind::Protected, volume)?;
                 // An unknown task is being stopped already, and the trash waits for its end.

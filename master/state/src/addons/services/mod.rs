@@ -1,5 +1,5 @@
 //! Services: replicated definitions, and the requests that change them (see
-//! docs/services/services.md). The scheduler in `master::services` makes the cluster follow them,
+//! docs/services/services.md). The scheduler in `master_services` makes the cluster follow them,
 //! with one framework per service.
 //!
 //! - `record.rs`: the record of a service

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 use resources::types::id::{CheckpointId, FrameworkId, Principal, TaskId, VolumeId};
 use resources::types::role::Role;
@@ -18,7 +19,6 @@ use super::instance::InstanceId;
 use super::members::MemberChanges;
 use super::readiness::Unready;
 use crate::State;
-use crate::command::backup::JobId;
 
 /// A service. The record says what should run, and never where it runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

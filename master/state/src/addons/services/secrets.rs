@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use agent_protocol::transfer::JobId;
 use resources::containers::persistent::PersistentMap;
 use resources::types::id::{AgentId, FrameworkId, TaskId};
 use resources::types::raw_message::RawMessage;
@@ -17,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use super::definition::{BackupPolicy, Content, Definition, INDEX_PLACEHOLDER, secret_of_instance};
 use super::teams::SharedLimit;
 use super::{Lifecycle, Service};
-use crate::command::backup::JobId;
 pub use crate::command::service::secret::*;
 use crate::command::service::{ServiceChange, ServiceOutcome, ServiceRefusal};
 use crate::command::{Code, Message, Rejection, Response};

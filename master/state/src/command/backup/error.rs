@@ -1,5 +1,6 @@
 //! The reasons for which a job is refused or fails. Only the variants and values are replicated.
 
+use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 use resources::resource::value::Scalar;
 use resources::types::id::{AgentId, VolumeId};
@@ -7,7 +8,6 @@ use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::JobId;
 use crate::command::{Code, Message, Rejection};
 
 /// The reason that a job is refused or has failed.

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use agent_protocol::backup::{Repository, Snapshot, WorkKind};
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
@@ -18,10 +18,6 @@ pub use self::error::JobError;
 use super::level;
 use super::service::definition::Definition;
 use super::service::secret::SecretCommand;
-
-/// The id of a job, and of the backup that it stores. Jobs and moves share one sequence, because
-/// both lock resources under their ids.
-pub type JobId = MoveId;
 
 /// A command that starts, advances or ends a job. Those of the leader are checked again when they
 /// are applied, so a late or repeated one does nothing.

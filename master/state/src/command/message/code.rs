@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use agent_protocol::team::Team;
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::cluster::machine::{InvalidSchedule, MachineId};
 use resources::cluster::quota::{InvalidQuota, Quota};
 use resources::cluster::weight::Weight;
@@ -115,7 +115,7 @@ pub enum Code {
     TooManyMoves(usize),
     NotOnSource(MoveSubject),
     AlreadyOnTarget(MoveSubject),
-    AlreadyMoving(MoveSubject, MoveId),
+    AlreadyMoving(MoveSubject, JobId),
     DirectoryUnavailable(MoveSubject),
     BeingPurged(MoveSubject),
     BeingReplaced(MoveSubject),
@@ -140,7 +140,7 @@ pub enum Code {
     TargetChanged,
     TargetInactive,
     TargetUnreachable,
-    MoveFailed(MoveId, MoveSubject, AgentId, AgentId, Message),
+    MoveFailed(JobId, MoveSubject, AgentId, AgentId, Message),
     NotMovable(MoveSubject),
     NewerCopyLeft(Role, VolumeId, AgentId),
     // Secrets

@@ -1,10 +1,10 @@
-//! The resources that moves have locked on an agent. `addons/jobs/` takes and releases the locks.
+//! The resources that jobs have locked on an agent. `addons/jobs/` takes and releases the locks.
 
 use resources::resource::Resource;
 use resources::types::id::CheckpointId;
 use serde::{Deserialize, Serialize};
 
-/// The resources of one move on one agent.
+/// The resources of one job on one agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lock {
     pub(crate) kind: LockKind,
@@ -29,7 +29,7 @@ pub(crate) enum LockKind {
     Stopped,
     /// On the target, before the switch.
     Incoming,
-    /// On the target of a move that was cancelled or failed, until it is released.
+    /// On the target of a job that was cancelled or failed, until it is released.
     Discarded,
     /// On the source after the switch, until it is released. Names the agent with the current copy.
     LeftBehind(CheckpointId),

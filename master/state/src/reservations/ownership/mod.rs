@@ -19,7 +19,7 @@ mod reclaim;
 use std::collections::BTreeSet;
 
 use agent_protocol::copy::CopyReport;
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -45,7 +45,7 @@ pub(crate) struct Ownership {
     pub(crate) creators: PersistentMap<VolumeName, FrameworkId>,
     pub(crate) leases: PersistentMap<Stack, Lease>,
     pub(crate) claims: PersistentMap<PurgeId, Claim>,
-    pub(crate) locks: PersistentMap<MoveId, Lock>,
+    pub(crate) locks: PersistentMap<JobId, Lock>,
     pub(crate) holds: Holds,
     /// Volumes that wait for an import, each with the first order of its declaration.
     pub(crate) imports: PersistentMap<VolumeName, Seq>,

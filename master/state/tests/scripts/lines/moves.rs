@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use agent_protocol::transfer::{MoveId, Scheme, Secret};
+use agent_protocol::transfer::{JobId, Scheme, Secret};
 use resources::resource::Label;
 use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;
@@ -27,7 +27,7 @@ use super::Line;
 use super::notation::list;
 
 pub(super) fn kind(line: &Line<'_>) -> Option<CommandKind> {
-    let id = |text: &str| MoveId(text.parse().unwrap());
+    let id = |text: &str| JobId(text.parse().unwrap());
     let agent = |text: &str| AgentId::parse(text).unwrap();
     let grace = Duration::from_secs(line.number("keep", 100));
     let request = |name: &str, source: &str, target: &str| {

@@ -5,7 +5,7 @@
 //! - `subscribe.rs`, `accept.rs`, `scheduler.rs`: SUBSCRIBE, ACCEPT and the other scheduler calls
 //! - `reconciliation.rs`: statuses that the master generates
 //! - `agents.rs`: agent messages and session changes
-//! - `moves.rs`: the work and steps of moves and backup jobs
+//! - `jobs.rs`: the work and steps of moves and backup jobs
 //! - `decided.rs`: outcomes of proposals
 //! - `applied.rs`, `rules.rs`: effects of applied entries
 //! - `explain.rs`: explains why a framework gets no offers
@@ -15,7 +15,7 @@ mod agents;
 mod applied;
 mod decided;
 pub mod explain;
-mod moves;
+mod jobs;
 pub(super) mod operator;
 mod reconciliation;
 mod rules;

@@ -91,7 +91,7 @@ impl State {
         now: Timestamp,
     ) -> impl Iterator<Item = (Timestamp, u32)> {
         let may_start = service.definition.backup.is_some()
-            && self.addons.moves.backups.running.size() < SCHEDULED_JOBS_MAX
+            && self.addons.jobs.backups.running.size() < SCHEDULED_JOBS_MAX
             && self.check_backup_share(&service.definition.role).is_ok();
         (0..service.desired()).take_while(move |_| may_start).filter_map(move |index| {
             let every = self.backup_interval(service, index)?;
@@ -155,7 +155,7 @@ impl State {
                 if round.is_some_and(|it| it.id == id.0) && schedule.failed_at.is_none() {
                     self.align_schedules(now, service);
                 }
-                self.addons.moves.backups.insert(job);
+                self.addons.jobs.backups.insert(job);
                 self.advance_job::<Job>(now, id)
             }
             Err(error) => {
@@ -302,7 +302,7 @@ impl State {
             let others = readers.iter().filter(|it| self.agent_by_checkpoint(it).is_some());
             let readers = others.chain([&job.agent]).cloned().collect();
             let job = self.assign_reader(Job { readers, phase: JobPhase::Checking, ..job });
-            self.addons.moves.backups.insert(job);
+            self.addons.jobs.backups.insert(job);
         } else {
             self.prune_after_check(now, job);
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent_protocol::backup::{Repository, Round, Snapshot};
+use agent_protocol::transfer::JobId;
 use resources::containers::persistent::PersistentMap;
 use resources::types::id::{CheckpointId, FrameworkId};
 use resources::types::role::Role;
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{Job, ProbeResult, Proof, Purpose};
 use crate::State;
 use crate::addons::services::definition::{BackupPolicy, Definition};
-use crate::command::backup::{JobError, JobId, Listing};
+use crate::command::backup::{JobError, Listing};
 use crate::command::level;
 
 /// Listed backups of one instance. Older ones stay in their repository.
@@ -238,13 +239,13 @@ impl Catalog {
 impl State {
     /// Returns all catalogs by role, service and index.
     pub fn catalogs(&self) -> impl Iterator<Item = &Catalog> {
-        self.addons.moves.backups.catalogs.values()
+        self.addons.jobs.backups.catalogs.values()
     }
 
     /// Looks up the catalog of an instance.
     #[must_use]
     pub fn catalog(&self, role: &Role, service: &str, index: u32) -> Option<&Catalog> {
-        self.addons.moves.backups.catalogs.get(&(role.clone(), service.to_owned(), index))
+        self.addons.jobs.backups.catalogs.get(&(role.clone(), service.to_owned(), index))
     }
 
     /// Looks up a backup that can be restored. Visits every catalog.
@@ -280,7 +281,7 @@ impl State {
         index: u32,
     ) -> &mut Catalog {
         let key = (definition.role.clone(), definition.name.clone(), index);
-        let catalogs = &mut self.addons.moves.backups.catalogs;
+        let catalogs = &mut self.addons.jobs.backups.catalogs;
         if !catalogs.contains_key(&key) {
             let catalog = Catalog {
                 definition: Arc::clone(definition),
@@ -302,7 +303,7 @@ impl State {
     }
 
     pub(super) fn catalog_of_job(&mut self, job: &Job) -> Option<&mut Catalog> {
-        self.addons.moves.backups.catalogs.get_mut(&(
+        self.addons.jobs.backups.catalogs.get_mut(&(
             job.role.clone(),
             job.service.clone(),
             job.index,
@@ -320,7 +321,7 @@ impl State {
         let mut all: Vec<_> = all.collect();
         all.sort_by_key(|(_, snapshot)| snapshot.generation());
         for (listing, snapshot) in all {
-            let (id, index) = (self.addons.moves.next_id(), listing.index);
+            let (id, index) = (self.addons.jobs.next_id(), listing.index);
             let repository = Repository { path: listing.path.clone(), ..scanned.clone() };
             let catalog = self.open_catalog(definition, index);
             let known = catalog.entries.values().find(|it| it.snapshot.id == snapshot.id);
@@ -350,7 +351,7 @@ impl State {
                 catalog.definition = Arc::clone(definition);
             }
             catalog.entries.insert_mut(id, Arc::new(backup));
-            self.addons.moves.backups.last_id = Some(id);
+            self.addons.jobs.backups.last_id = Some(id);
         }
         // A repository that is missing altogether may only be out of this agent's reach.
         let is_missing = |it: &&Arc<Backup>| {
@@ -380,11 +381,11 @@ impl State {
         let is_orphan = |it: &&Catalog| {
             self.wanted_instance(&it.definition.role, &it.definition.name, it.index).is_err()
         };
-        if self.addons.moves.backups.catalogs.size() > ORPHANS_MAX {
+        if self.addons.jobs.backups.catalogs.size() > ORPHANS_MAX {
             let age = |it: &Catalog| (it.entries.last().map(|(id, _)| *id), it.key());
             let orphans: BTreeSet<_> = self.catalogs().filter(is_orphan).map(age).collect();
             for (_, key) in orphans.iter().rev().skip(ORPHANS_MAX) {
-                self.addons.moves.backups.catalogs.remove_mut(key);
+                self.addons.jobs.backups.catalogs.remove_mut(key);
             }
         }
         loop {
@@ -395,7 +396,7 @@ impl State {
             let entries = full.into_iter().flat_map(|it| it.entries.values());
             let oldest = entries.min_by_key(|it| (!it.is_expired, it.recency())).cloned();
             let Some(oldest) = oldest else { return };
-            let catalog = self.addons.moves.backups.catalogs.get_mut(&oldest.key());
+            let catalog = self.addons.jobs.backups.catalogs.get_mut(&oldest.key());
             catalog.expect("a backup has the key of its catalog").entries.remove_mut(&oldest.id);
         }
     }

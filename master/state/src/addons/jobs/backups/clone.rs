@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use agent_protocol::transfer::JobId;
+
 use super::start::Draft;
 use super::target::Filling;
 use super::{JobKind, Purpose};
@@ -13,7 +15,7 @@ use crate::addons::services::cycle::CloneHazard;
 use crate::addons::services::definition::Definition;
 use crate::addons::services::holdings::{Holdings, Site};
 use crate::addons::services::{Lifecycle, Service};
-use crate::command::backup::{JobError, JobId, JobRequest};
+use crate::command::backup::{JobError, JobRequest};
 use crate::command::level;
 use crate::command::service::{ServiceAction, ServiceCommand};
 

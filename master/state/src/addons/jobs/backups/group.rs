@@ -2,9 +2,11 @@
 //! instance before all volumes are filled, and one command switches them all, so that no member on
 //! old data meets one on new data. If one job fails, all do.
 
+use agent_protocol::transfer::JobId;
+
 use super::start::Draft;
 use super::{Job, JobPhase};
-use crate::command::backup::{DataSource, JobError, JobId, RestoreRequest};
+use crate::command::backup::{DataSource, JobError, RestoreRequest};
 use crate::command::{Effect, level};
 use crate::{Moment, State};
 
@@ -88,7 +90,7 @@ impl Draft<'_> {
             let job = self.state.find_job(*id).expect("stored above").clone();
             self.state
                 .addons
-                .moves
+                .jobs
                 .backups
                 .insert(Job { group: Some((jobs[0], service.desired())), ..job });
         }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use agent_protocol::backup::{BackupWork, Method, NamedVolumes, Origin, Repository, WorkKind};
+use agent_protocol::transfer::JobId;
 use resources::types::id::{CheckpointId, OperationId, Principal, VolumeId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Backup;
 use crate::addons::services::secrets::SecretCommand;
-use crate::command::backup::{JobError, JobId};
+use crate::command::backup::JobError;
 
 /// A running or recently ended job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 use resources::types::role::Role;
 
@@ -13,7 +14,7 @@ use crate::addons::services::cycle::DataState;
 use crate::addons::services::holdings::owner;
 use crate::addons::services::{Discarded, Replaced, Service, TRASH_GRACE};
 use crate::command::Effect;
-use crate::command::backup::{JobError, JobId};
+use crate::command::backup::JobError;
 use crate::reservations::copies::CopyState;
 use crate::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::reservations::safeguards::SafeguardKind;
@@ -43,9 +44,9 @@ impl State {
         let volumes = volumes.filter_map(|(_, volume)| Discarded::of(&site, volume));
         let volumes = Vec::from_iter(volumes.filter(|it| service.discarded.contains(it)));
         volumes.first()?;
-        let id = self.addons.moves.next_id();
+        let id = self.addons.jobs.next_id();
         service.never_ready.extend(old.was_never_ready(index).then_some((index, id)));
-        self.addons.moves.backups.last_id = Some(id);
+        self.addons.jobs.backups.last_id = Some(id);
         service.replaced.push(Replaced { index, id, volumes });
         Some(())
     }
@@ -63,7 +64,7 @@ impl State {
             // An operator may have taken it out of the trash.
             let is_spare = self.recorded_state(agent, volume) == CopyState::Trashed
                 || home.as_ref().is_none_or(|it| it.agent_id != agent.id);
-            (is_spare && agent.move_of(volume).is_none()).then(|| volume.clone())
+            (is_spare && agent.job_of(volume).is_none()).then(|| volume.clone())
         });
         Some((agent, volumes.collect::<Option<_>>()?))
     }

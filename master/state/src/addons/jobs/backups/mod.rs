@@ -50,6 +50,7 @@ mod upkeep;
 
 use std::sync::Arc;
 
+use agent_protocol::transfer::JobId;
 use resources::containers::persistent::PersistentMap;
 use resources::resource::Resource;
 use resources::types::id::Principal;
@@ -65,7 +66,7 @@ pub use self::probe::ProbeResult;
 pub use self::proof::Proof;
 use super::conflicts::Activity;
 use crate::addons::services::Service;
-use crate::command::backup::{BackupCommand, JobError, JobId};
+use crate::command::backup::{BackupCommand, JobError};
 use crate::command::service::ServiceRefusal;
 use crate::command::{Effect, Rejection, Response};
 use crate::frameworks::tasks::dedup_capacity_changes;
@@ -139,18 +140,18 @@ impl JobError {
 impl State {
     /// Returns the running jobs, oldest first.
     pub fn running_jobs(&self) -> impl Iterator<Item = &Job> {
-        self.addons.moves.backups.running.values().map(Arc::as_ref)
+        self.addons.jobs.backups.running.values().map(Arc::as_ref)
     }
 
     /// Returns the running jobs and then the recently ended ones.
     pub fn jobs(&self) -> impl Iterator<Item = &Job> {
-        self.running_jobs().chain(self.addons.moves.backups.ended.values().map(Arc::as_ref))
+        self.running_jobs().chain(self.addons.jobs.backups.ended.values().map(Arc::as_ref))
     }
 
     /// Looks up a running or recently ended job.
     #[must_use]
     pub fn find_job(&self, id: JobId) -> Option<&Job> {
-        let Backups { running, ended, .. } = &self.addons.moves.backups;
+        let Backups { running, ended, .. } = &self.addons.jobs.backups;
         running.get(&id).or_else(|| ended.get(&id)).map(Arc::as_ref)
     }
 
@@ -169,7 +170,7 @@ impl State {
     /// Returns whether a job waits for an import into this volume.
     #[must_use]
     pub fn awaits_upload(&self, agent: &Agent, volume: &Resource) -> bool {
-        let job = agent.move_of(volume).and_then(|id| self.find_job(id));
+        let job = agent.job_of(volume).and_then(|id| self.find_job(id));
         job.is_some_and(|job| job.phase == JobPhase::Uploading)
     }
 

@@ -126,7 +126,7 @@ impl State {
     pub(super) fn repeat_probes(&mut self, job: &Job, has_succeeded: bool) {
         let count = self.service(&job.service).map_or(0, Service::desired);
         for index in if job.kind.has_instance() { job.index..job.index + 1 } else { 0..count } {
-            let catalogs = &mut self.addons.moves.backups.catalogs;
+            let catalogs = &mut self.addons.jobs.backups.catalogs;
             let key = (job.role.clone(), job.service.clone(), index);
             let is_news = |it: &Catalog| {
                 !has_succeeded || it.target_error().is_some() || job.kind == JobKind::Scan

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use agent_protocol::backup::WorkKind;
+use agent_protocol::transfer::JobId;
 use resources::set::Resources;
 use resources::types::id::CheckpointId;
 use resources::types::time::Timestamp;
@@ -11,7 +12,7 @@ use super::{Job, JobKind, JobPhase};
 use crate::addons::jobs::conflicts::Activity;
 use crate::addons::jobs::sequence::{Sequence, Step};
 use crate::addons::services::Service;
-use crate::command::backup::{JobError, JobId, PassOutcome};
+use crate::command::backup::{JobError, PassOutcome};
 use crate::command::service::ServiceAction;
 use crate::command::{Code, Effect, Rejection};
 use crate::reservations::safeguards::volume_name;
@@ -196,7 +197,7 @@ impl State {
             let Some(failed) = self.note_read_failure(job, error) else { return Vec::new() };
             job = failed;
             self.record_reading(now, &mut job, Some(error));
-            self.addons.moves.backups.insert(job);
+            self.addons.jobs.backups.insert(job);
         } else if let (Some(WorkKind::Backup(_)), JobError::Damaged(_)) = (kind, error)
             && let Some((catalog, work)) = self.catalog_of_job(&job).zip(work.as_ref())
         {
@@ -214,7 +215,7 @@ impl State {
             return self.abandon::<Job>(now, id, JobPhase::Failed(error));
         }
         let phase = if job.group.is_some() { JobPhase::Filled } else { JobPhase::Stopping };
-        self.addons.moves.backups.insert(Job { phase, work: None, ..job });
+        self.addons.jobs.backups.insert(Job { phase, work: None, ..job });
         self.advance_job::<Job>(now, id)
     }
 
@@ -243,7 +244,7 @@ impl State {
         self.repeat_probes(&job, phase == JobPhase::Finished);
         let (readers, ended_at) = (Vec::new(), Some(now.wall));
         let job = Job { phase, work: None, readers, ended_at, secret_change: None, ..job };
-        self.addons.moves.backups.insert(job);
+        self.addons.jobs.backups.insert(job);
     }
 
     /// Fails the jobs that a request on their service rules out, before another can undo it.
@@ -322,7 +323,7 @@ impl Sequence for Job {
             JobPhase::Finished => return state.switch_group(now, &self).map_err(JobPhase::Failed),
             JobPhase::Cancelled | JobPhase::Failed(_) => return Err(phase),
         };
-        state.addons.moves.backups.insert(next);
+        state.addons.jobs.backups.insert(next);
         Ok(Vec::new())
     }
 

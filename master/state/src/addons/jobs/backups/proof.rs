@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use agent_protocol::backup::WorkKind;
+use agent_protocol::transfer::JobId;
 use resources::types::id::CheckpointId;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Backup, Catalog, Job, JobKind, JobPhase, Needs, Purpose};
 use crate::addons::services::Service;
 use crate::addons::services::choice::Chooser;
-use crate::command::backup::{JobError, JobId};
+use crate::command::backup::JobError;
 use crate::command::level;
 use crate::{Agent, Moment, State};
 
@@ -133,7 +134,7 @@ impl State {
             job.read_error
                 .get_or_insert(JobError::Unreadable(agent.id.clone(), error.clone().into()));
         }
-        if let Some(catalog) = self.addons.moves.backups.catalogs.get_mut(&backup.key()) {
+        if let Some(catalog) = self.addons.jobs.backups.catalogs.get_mut(&backup.key()) {
             catalog.note_reader(&job.agent, true);
         }
         job.readers.retain(|it| self.agent_by_checkpoint(it).is_some());
@@ -141,7 +142,7 @@ impl State {
             return Some(job);
         }
         let job = self.assign_reader(job);
-        self.addons.moves.backups.insert(job);
+        self.addons.jobs.backups.insert(job);
         None
     }
 
@@ -150,7 +151,7 @@ impl State {
         let Some(read) = job.backup.clone() else { return };
         let (is_other, has_proofs) =
             (self.writer_of(&read) != Some(&job.agent), self.level >= level::BACKUP_PROOFS);
-        let Some(catalog) = self.addons.moves.backups.catalogs.get_mut(&read.key()) else { return };
+        let Some(catalog) = self.addons.jobs.backups.catalogs.get_mut(&read.key()) else { return };
         let is_damaged = matches!(error, Some(JobError::Damaged(_)));
         if is_damaged {
             catalog.record_damage(job.id, &read.repository.path);

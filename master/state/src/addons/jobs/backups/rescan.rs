@@ -66,7 +66,7 @@ impl State {
         let error = if let JobPhase::Failed(error) = phase { Some(error) } else { None };
         let outdated = self.catalogs().filter(|it| it.rescan.is_some()).map(Catalog::key);
         for key in Vec::from_iter(outdated.filter(|it| it.0 == job.role && it.1 == job.service)) {
-            let catalog = self.addons.moves.backups.catalogs.get_mut(&key).expect("listed above");
+            let catalog = self.addons.jobs.backups.catalogs.get_mut(&key).expect("listed above");
             // A target that lacks even the listed backups may not be mounted.
             let is_empty = matches!(error, Some(JobError::NothingFound(_)))
                 && catalog.backups().next().is_none();

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use agent_protocol::backup::{BackupWork, WorkKind};
+use agent_protocol::transfer::JobId;
 use jiff::tz::Offset;
 
 use super::{Backup, Job, JobPhase, Needs, Purpose};
 use crate::addons::services::Service;
 use crate::addons::services::definition::Keep;
-use crate::command::backup::JobId;
 use crate::command::level;
 use crate::{Moment, State};
 
@@ -129,7 +129,7 @@ impl State {
         expired.retain(|backup| backup.repository.path == repository.path);
         let snapshots = expired.iter().map(|backup| backup.snapshot.id.clone()).collect();
         job.assign(repository, WorkKind::Forget { snapshots });
-        self.addons.moves.backups.insert(Job { phase: JobPhase::Pruning, ..job });
+        self.addons.jobs.backups.insert(Job { phase: JobPhase::Pruning, ..job });
     }
 
     /// Drops the backups that a job has removed.

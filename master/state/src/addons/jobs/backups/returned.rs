@@ -33,7 +33,7 @@ impl State {
         agent: &mut Agent,
         outdated: &BTreeSet<VolumeName>,
     ) {
-        self.addons.moves.drains.remove_mut(&agent.checkpoint_id);
+        self.addons.jobs.drains.remove_mut(&agent.checkpoint_id);
         // Its jobs failed when it was marked gone, and could not change these locks then.
         for (id, lock) in agent.ownership.locks.clone().iter() {
             match lock.kind {
@@ -95,8 +95,8 @@ impl State {
                 && (it.service == name && it.index == index && it.ended_at >= Some(gone.at))
                 && !agent.ownership.locks.contains_key(&it.id)
         });
-        let id = recoveries.map(|it| it.id).min().unwrap_or_else(|| self.addons.moves.next_id());
-        self.addons.moves.backups.last_id = self.addons.moves.backups.last_id.max(Some(id));
+        let id = recoveries.map(|it| it.id).min().unwrap_or_else(|| self.addons.jobs.next_id());
+        self.addons.jobs.backups.last_id = self.addons.jobs.backups.last_id.max(Some(id));
         let parts = volumes.into_iter().map(|resource| Part { resource, depth: 0 }).collect();
         agent.ownership.locks.insert_mut(id, Lock { kind: LockKind::Superseded, parts });
         Some(())

@@ -44,7 +44,7 @@ impl State {
         wanted_at: Option<Timestamp>,
     ) -> Option<Round> {
         let entry = |index| self.schedule_of(service, index)?.round;
-        let (id, instances) = (self.addons.moves.next_id().0, service.desired());
+        let (id, instances) = (self.addons.jobs.next_id().0, service.desired());
         let open = (0..instances).filter_map(entry).max().filter(|(round, at)| {
             wanted_at.is_some_and(|it| it.since(*at) <= Duration::from_millis(GAP_MS))
                 && round.instances == instances

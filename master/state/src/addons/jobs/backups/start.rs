@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use agent_protocol::backup::{NamedVolumes, Repository, WorkKind};
+use agent_protocol::transfer::JobId;
 use resources::types::id::{AgentId, Principal};
 use resources::types::role::Role;
 
@@ -13,7 +14,7 @@ use crate::addons::services::holdings::{Holdings, Site};
 use crate::addons::services::teams::SharedLimit;
 use crate::addons::services::{Home, Service};
 use crate::command::backup::{
-    DataSource, JobAction, JobError, JobId, JobRequest, RestoreRequest, Unusable,
+    DataSource, JobAction, JobError, JobRequest, RestoreRequest, Unusable,
 };
 use crate::command::{Code, Effect, Rejection, Response, level};
 use crate::frameworks::tasks::dedup_capacity_changes;
@@ -67,7 +68,7 @@ impl State {
         (role, service, index): (&Role, &str, u32),
         agent: &Agent,
     ) -> Result<Job, JobError> {
-        if self.addons.moves.backups.running.size() >= RUNNING_JOBS_MAX {
+        if self.addons.jobs.backups.running.size() >= RUNNING_JOBS_MAX {
             return Err(JobError::TooManyJobs(RUNNING_JOBS_MAX));
         }
         if kind == JobKind::Backup {
@@ -77,7 +78,7 @@ impl State {
         // completing a new one.
         let [.., high, low] = self.incarnation.0.saturating_sub(1).to_be_bytes();
         Ok(Job {
-            id: self.addons.moves.next_id(),
+            id: self.addons.jobs.next_id(),
             kind,
             role: role.clone(),
             service: service.to_owned(),
@@ -160,7 +161,7 @@ impl<'a> Draft<'a> {
     pub(super) fn store(&mut self, job: Job) -> JobId {
         let (id, job) = (job.id, Job { principal: self.principal.cloned(), ..job });
         self.state.log_job(self.now, &job, &job.phase);
-        self.state.addons.moves.backups.insert(job);
+        self.state.addons.jobs.backups.insert(job);
         id
     }
 
@@ -243,7 +244,7 @@ impl<'a> Draft<'a> {
     fn verify(&mut self, id: JobId) -> Result<JobId, JobError> {
         let backup = self.backup(id)?;
         let (before, own) = (self.before, self.reader(backup.index)?);
-        let catalog = self.state.addons.moves.backups.catalogs.get_mut(&backup.key());
+        let catalog = self.state.addons.jobs.backups.catalogs.get_mut(&backup.key());
         let catalog = catalog.expect("a backup has the key of its catalog");
         if let Some(schedule) =
             catalog.schedule.as_mut().filter(|_| before.level >= level::BACKUP_PROOFS)
@@ -348,7 +349,7 @@ impl<'a> Draft<'a> {
         if !self.is_lost(service, site) {
             return Err(JobError::NotLost(name));
         }
-        let error = JobError::Recovering(self.state.addons.moves.next_id());
+        let error = JobError::Recovering(self.state.addons.jobs.next_id());
         self.effects.extend(self.state.overtake(self.now, Activity::Recover, &name, &error));
         self.check_idle(service, index)?;
         let job = self.prepare(&filling, restore.target.as_ref())?;

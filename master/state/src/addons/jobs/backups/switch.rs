@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 
 use super::target::named;
@@ -13,7 +14,7 @@ use crate::addons::services::borrowed::is_borrowed;
 use crate::addons::services::choice::Chooser;
 use crate::addons::services::cycle::{DataState, StartReason};
 use crate::addons::services::holdings::{Holdings, Site};
-use crate::command::backup::{JobError, JobId};
+use crate::command::backup::JobError;
 use crate::command::{Code, Effect, level};
 use crate::reservations::ownership::locks::LockKind;
 use crate::reservations::safeguards::{Safeguard, SafeguardKind};
@@ -34,7 +35,7 @@ impl Agent {
         let is_protected = self.safeguard(volume) == Some(&Safeguard::Protected);
         match volume.volume_id().filter(|_| is_protected) {
             Some(id) => Err(JobError::Protected(id.clone())),
-            None => Ok(self.check_not_moving(std::slice::from_ref(volume))?),
+            None => Ok(self.check_not_locked(std::slice::from_ref(volume))?),
         }
     }
 }
@@ -98,7 +99,7 @@ impl State {
         }
         for (site, volumes) in &sites {
             let Some(agent) = self.agent(&site.agent_id) else { continue };
-            agent.check_not_moving(volumes)?;
+            agent.check_not_locked(volumes)?;
             if job.kind != JobKind::Recover {
                 let mut own = volumes.iter().filter(|it| !is_borrowed(it));
                 own.try_for_each(|volume| agent.check_trashable(volume))?;

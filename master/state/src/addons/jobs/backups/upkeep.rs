@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use agent_protocol::backup::{Repository, WorkKind};
+use agent_protocol::transfer::JobId;
 use resources::types::raw_message::RawMessage;
 
 use super::start::Draft;
 use super::{Catalog, Job, JobKind, JobPhase};
 use crate::State;
 use crate::addons::services::secrets::{Encrypted, SecretCommand, SecretId};
-use crate::command::backup::{JobError, JobId};
+use crate::command::backup::JobError;
 
 /// Repositories whose password one job changes. They are all in its record.
 const REPOSITORIES_MAX: usize = 256;
@@ -52,7 +53,7 @@ impl State {
             {
                 value.clone_from(new);
                 fingerprints.push(new.fingerprint.clone());
-                self.addons.moves.backups.insert(job);
+                self.addons.jobs.backups.insert(job);
             }
         }
     }

@@ -22,7 +22,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 use resources::types::id::{CheckpointId, OperationId, Principal};
 use resources::types::role::Role;
@@ -41,7 +41,7 @@ const COPY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The record of a running or recently ended move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    pub id: MoveId,
+    pub id: JobId,
     /// Its parameters.
     pub request: MoveRequest,
     /// The principal that started it.
@@ -150,22 +150,22 @@ impl fmt::Display for Move {
 impl State {
     /// Returns the running moves, oldest first.
     pub fn running_moves(&self) -> impl Iterator<Item = &Move> {
-        self.addons.moves.running.values().map(Arc::as_ref)
+        self.addons.jobs.running_moves.values().map(Arc::as_ref)
     }
 
     /// Returns the running moves and then the recently ended ones.
     pub fn moves(&self) -> impl Iterator<Item = &Move> {
-        self.running_moves().chain(self.addons.moves.ended.values().map(Arc::as_ref))
+        self.running_moves().chain(self.addons.jobs.ended_moves.values().map(Arc::as_ref))
     }
 
     /// Looks up a running or recently ended move.
     #[must_use]
-    pub fn find_move(&self, id: MoveId) -> Option<&Move> {
+    pub fn find_move(&self, id: JobId) -> Option<&Move> {
         self.addons
-            .moves
-            .running
+            .jobs
+            .running_moves
             .get(&id)
-            .or_else(|| self.addons.moves.ended.get(&id))
+            .or_else(|| self.addons.jobs.ended_moves.get(&id))
             .map(Arc::as_ref)
     }
 
@@ -194,7 +194,7 @@ impl State {
             MoveCommand::Drain(agent_id, action) => {
                 self.apply_drain(now, principal, agent_id, action)?
             }
-            MoveCommand::Release(agent_id) => self.release_moved(now, agent_id),
+            MoveCommand::Release(agent_id) => self.release_leftovers(now, agent_id),
         };
         Ok((Response::Done, effects))
     }

@@ -1,6 +1,6 @@
 //! The phases of a move.
 
-use agent_protocol::transfer::{MoveId, Secret};
+use agent_protocol::transfer::{JobId, Secret};
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::CheckpointId;
@@ -122,7 +122,7 @@ impl State {
     pub(super) fn complete_pass(
         &mut self,
         now: Moment,
-        id: MoveId,
+        id: JobId,
         pass: u32,
         boot_counter: u64,
         bytes: u64,
@@ -156,7 +156,7 @@ impl State {
         } else if job.phase == Phase::Syncing {
             effects.extend(self.take_due_step(now, (id, job), Ok(Step::Enter(Phase::Finished))));
         } else if self.has_budget() {
-            self.addons.moves.insert(Move { copied_at: Some(now.clock), ..job });
+            self.addons.jobs.insert_move(Move { copied_at: Some(now.clock), ..job });
         } else {
             effects.extend(self.take_due_step(now, (id, job), Ok(Step::Enter(Phase::Stopping))));
         }
@@ -167,7 +167,7 @@ impl State {
     fn switch_moved(&mut self, now: Moment, job: &Move) -> Vec<Effect> {
         let [source, target] = [&job.source, &job.target]
             .map(|it| self.agent_by_checkpoint(it).expect("due() found it"));
-        let copies = target.volumes_of_move(job.id);
+        let copies = target.volumes_of_job(job.id);
         let successor = &|old: &Resource| {
             volume_name(copies.get(job.volumes.iter().position(|it| it == old)?)?)
         };
@@ -177,7 +177,7 @@ impl State {
     }
 
     /// Ends a running move without a switch.
-    pub(crate) fn abandon_move(&mut self, now: Moment, id: MoveId, phase: Phase) -> Vec<Effect> {
+    pub(crate) fn abandon_move(&mut self, now: Moment, id: JobId, phase: Phase) -> Vec<Effect> {
         self.abandon::<Move>(now, id, phase)
     }
 }
@@ -185,7 +185,7 @@ impl State {
 impl Sequence for Move {
     type Phase = Phase;
 
-    fn running(state: &State, id: MoveId) -> Option<Self> {
+    fn running(state: &State, id: JobId) -> Option<Self> {
         state.find_move(id).filter(|job| job.is_running()).cloned()
     }
 
@@ -219,14 +219,14 @@ impl Sequence for Move {
             }
             Phase::Cancelled | Phase::Failed(_) => return Err(phase),
         }
-        state.addons.moves.insert(Self { phase, copied_at: None, ..self });
+        state.addons.jobs.insert_move(Self { phase, copied_at: None, ..self });
         Ok(effects)
     }
 
     fn end(mut self, state: &mut State, now: Moment, phase: Phase) {
         state.log_move(now, &self, &phase);
         self.request.secret = Secret::default();
-        state.addons.moves.insert(Self {
+        state.addons.jobs.insert_move(Self {
             phase,
             copied_at: None,
             ended_at: Some(now.wall),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use agent_protocol::transfer::MoveId;
+use agent_protocol::transfer::JobId;
 use resources::resource::value::{Range, Ranges, Value};
 use resources::resource::{Disk, ReservationKind, Resource};
 use resources::types::id::{AgentId, Principal, VolumeId};
@@ -141,7 +141,7 @@ impl State {
             .and_then(|()| self.check_placement(&request.subject, target_agent))
             .map_err(|reason| refusal(&request.target, reason))?;
 
-        let (mut draft, id) = (self.clone(), self.addons.moves.next_id());
+        let (mut draft, id) = (self.clone(), self.addons.jobs.next_id());
         let mut effects = draft.release_older_copies(now, &source, &request.target, &volumes);
         let placed = self.place_move(draft.known_agent(&request.target)?, request, &wanted)?;
         let (agent_id, owners) = (&request.target, Owners::AsOn(&source, &wanted));
@@ -179,16 +179,16 @@ impl State {
             copied_at: None,
         };
         draft.log_move(now, &job, &job.phase);
-        draft.addons.moves.insert(job);
+        draft.addons.jobs.insert_move(job);
         *self = draft;
         Ok((Response::MoveStarted { move_id: id }, dedup_capacity_changes(effects)))
     }
 
     /// Lets a running move override the disruption budget.
-    pub(crate) fn force_move(&mut self, now: Moment, id: MoveId) -> Vec<Effect> {
+    pub(crate) fn force_move(&mut self, now: Moment, id: JobId) -> Vec<Effect> {
         let Some(mut job) = Move::running(self, id) else { return Vec::new() };
         job.request.overrides_budget = true;
-        self.addons.moves.insert(job);
+        self.addons.jobs.insert_move(job);
         self.advance_job::<Move>(now, id)
     }
 
@@ -203,7 +203,7 @@ impl State {
         if !target.activation.is_active() {
             return refuse(Code::AgentInactive);
         }
-        if self.addons.moves.running.size() >= RUNNING_MOVES_MAX {
+        if self.addons.jobs.running_moves.size() >= RUNNING_MOVES_MAX {
             return refuse(Code::TooManyMoves(RUNNING_MOVES_MAX));
         }
         Ok(())
@@ -225,7 +225,7 @@ impl State {
         self.check_no_restore(source, volumes)?;
         // This comes before the check for tasks, because stopping them would not help.
         self.check_borrowed(subject, &source.checkpoint_id, volumes).or_else(refuse)?;
-        source.check_not_moving(volumes)?;
+        source.check_not_locked(volumes)?;
         source.check_imported(volumes)?;
         source.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
         if volumes.iter().filter_map(volume_name).any(|name| !source.is_available(&name)) {
