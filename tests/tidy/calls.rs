@@ -11,7 +11,7 @@ use super::{Source, assert_none, root, sources};
 
 const STATE: &str = "master/state/src/";
 /// The modules that may use the add-ons. `lib` holds `State::apply`.
-const ADDON_USERS: [&str; 4] = ["lib", "hooks", "desired", "codec"];
+const ADDON_USERS: [&str; 3] = ["lib", "hooks", "codec"];
 /// The modules that every layer may call.
 const COMMON: [&str; 3] = ["lib", "queries", "hooks"];
 /// Pairs of folders with calls that point upwards. Lines may be removed but not added.
@@ -28,7 +28,7 @@ struct Call<'a> {
 /// Returns the top-level module or the add-on that a file belongs to.
 fn module(source: &Source) -> &str {
     let path = &source.path[STATE.len()..];
-    let path = path.strip_prefix("addons/").filter(|it| it.contains('/')).unwrap_or(path);
+    let path = path.strip_prefix("addons/").filter(|it| *it != "mod.rs").unwrap_or(path);
     path.split(['/', '.']).next().unwrap()
 }
 

@@ -57,8 +57,8 @@ const LAYERS: [(&str, &str); 17] = [
 ];
 
 pub(crate) const STATE_LAYERS: &str = "table values command agents operations frameworks \
-     reservations cluster queries addons hooks desired codec testing";
-pub(crate) const ADDON_LAYERS: &str = "services jobs restore events";
+     reservations cluster queries placement addons hooks desired codec testing";
+pub(crate) const ADDON_LAYERS: &str = "services jobs healing restore events";
 
 /// Imports that still point upwards, one per line. Lines may be removed but not added.
 const EXCEPTIONS: &str = "tests/tidy/upward-imports.txt";

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use master_leader::leader::types::absence::AbsenceKind;
-use master_leader::state::cluster::healing::{Cycle, CyclePhase};
 use master_leader::state::command::healing::VerdictKind::{self, Failed, Passed, Refused, Skipped};
+use master_leader::state::healing::{Cycle, CyclePhase};
 use resources::types::time::Timestamp;
 use schema::{HealRequest, HealStep, Loss};
 

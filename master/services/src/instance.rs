@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use agent_protocol::message::AgentInfo;
 use master_leader::leader::types::confirmation::Lapse;
+use master_leader::state::placement::choice::Chooser;
 use master_leader::state::restore::StartHold;
-use master_leader::state::services::choice::Chooser;
 use master_leader::state::services::holdings::{Holdings, Part, Site};
 use master_leader::state::services::roster::Roster;
 use master_leader::state::services::{Home, InstanceRecord, Intent, Service};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use master_leader::state::Agent;
-use master_leader::state::jobs::room::{Room, Want};
+use master_leader::state::placement::room::{Room, Want};
 use master_leader::state::services::Service;
 use master_leader::state::services::borrowed::is_borrowed;
 use master_leader::state::services::definition::{Definition, Volume};

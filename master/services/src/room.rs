@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use master_leader::state::Agent;
-use master_leader::state::jobs::room::Room;
 use master_leader::state::operations::{OperationRecord, OperationState};
+use master_leader::state::placement::room::Room;
 use master_leader::state::services::framework_name;
 use resources::operation::Operation;
 

@@ -1,5 +1,5 @@
-//! Every call from agents, operations, frameworks, reservations and the cluster's settings to the
-//! add-ons. `tests/tidy/calls.rs` refuses any other way.
+//! Every call from the other folders of the state to the add-ons. `tests/tidy/calls.rs` refuses any
+//! other way.
 //!
 //! An `on_` hook reports a change and cannot fail. A `check_` hook may reject a command before it
 //! changes anything. The others are queries. No type of an add-on appears in a signature. The order
@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use agent_protocol::message::{Instruction, Registration};
+use agent_protocol::transfer::JobId;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;
@@ -16,6 +17,7 @@ use resources::types::id::{AgentId, FrameworkId, Principal};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
+use crate::addons::services::holdings::service_label;
 use crate::agents::gone::GoneAgent;
 use crate::command::accept::{Accept, Step};
 use crate::reservations::safeguards::{SafeguardAction, VolumeName};
@@ -216,6 +218,29 @@ impl State {
 
     pub(crate) fn on_volumes_untrashed(&mut self, agent_id: &AgentId, volumes: &[Resource]) {
         self.unlock_restored(agent_id, volumes);
+    }
+}
+
+/// Returns the name of the service that a resource is reserved for, if any.
+pub(crate) fn reserving_service(resource: &Resource) -> Option<&str> {
+    service_label(resource)
+}
+
+/// Desired states. A file must leave the resources of services and jobs alone.
+impl State {
+    /// Returns the service that gives this id to a volume of its own.
+    pub(crate) fn service_naming_volume<'a>(&self, role: &Role, id: &'a str) -> Option<&'a str> {
+        self.creator_of_id(role, id)
+    }
+
+    /// Returns whether a job is a move, and has not ended.
+    pub(crate) fn is_moving(&self, id: JobId) -> bool {
+        self.find_move(id).is_some_and(|it| it.is_running())
+    }
+
+    /// Returns whether this is the newest old copy of a volume whose agent is gone.
+    pub(crate) fn is_last_old_copy(&self, agent: &Agent, name: &VolumeName) -> bool {
+        self.is_last_copy(agent, name)
     }
 }
 

@@ -17,8 +17,9 @@
 //! - `reservations/`: volume safeguards, the role guard, leases and purges
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs, membership changes, drills and elections
-//! - `addons/`: services, jobs, restores and events
-//! - `hooks.rs`: the only way from the folders above to the add-ons
+//! - `placement/`: the choice of an agent, and of its free resources
+//! - `addons/`: services, jobs, restores, healing and events
+//! - `hooks.rs`: the only way from the other folders to the add-ons
 //! - `desired/`: plans and applies the desired state of volumes and reservations
 //! - `codec/`: snapshot encoding
 //! - `testing.rs`: access for tests to states that no command can produce
@@ -39,6 +40,7 @@ pub mod desired;
 pub mod frameworks;
 mod hooks;
 pub mod operations;
+pub mod placement;
 mod queries;
 pub mod reservations;
 pub mod table;
@@ -58,7 +60,7 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::addons::Addons;
-pub use self::addons::{events, jobs, restore, services};
+pub use self::addons::{events, healing, jobs, restore, services};
 use self::agents::Agents;
 pub use self::agents::activation::{Activation, Drain};
 pub use self::agents::gc::ForgottenAgent;
@@ -272,7 +274,7 @@ impl State {
                 let rescue =
                     step.rescue().map(|it| Command { kind: it.clone(), ..command.clone() });
                 let outcome = rescue.map(|it| self.dispatch(now, &it)).transpose()?;
-                self.cluster.healing = healing.into();
+                self.addons.healing = healing.into();
                 Ok(outcome.unwrap_or((Response::Done, Vec::new())))
             }
             CommandKind::Operate { agent_id, operation_id, operation } => {

@@ -12,7 +12,7 @@ use super::affinity::Affinity;
 use crate::state::command::moves::{CopyOptions, MoveCommand, MoveRequest, MoveSubject};
 use crate::state::command::service::Disruption;
 use crate::state::jobs::drains::DrainJob;
-use crate::state::services::choice::{Chooser, Miss, Unmet};
+use crate::state::placement::choice::{Chooser, Miss, Unmet};
 use crate::state::services::definition::Placement;
 use crate::state::services::holdings::owner;
 use crate::state::{Agent, CommandKind, Message, Rejection, State};

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use master_leader::state::placement::attribute_text;
 use master_leader::state::services::cycle::StartReason;
 use master_leader::state::services::definition::Definition;
 use master_leader::state::services::holdings::Holdings;
-use master_leader::state::services::{Scope, Service, attribute_text};
+use master_leader::state::services::{Scope, Service};
 use minijinja::Value;
 use resources::cluster::capability::Features;
 use resources::task::volume_paths::has_placeholder;

@@ -1,6 +1,6 @@
 //! The parts of the state that are built on reservations, agents, frameworks and operations. They
-//! call those freely, and are called back only through `hooks.rs`. `State::apply`, the codec and
-//! `desired/` see both sides.
+//! call those freely, and are called back only through `hooks.rs`. `State::apply` and the codec see
+//! both sides.
 //!
 //! They share the crate because the stored enums of commands, responses and rows have their
 //! variants, and because their locks and holds are part of an agent's record.
@@ -8,9 +8,11 @@
 //! - `services/`: definitions of services
 //! - `jobs/`: jobs that move volumes between agents, and to and from backups
 //! - `restore/`: what waits after a restore or recovery of the masters
+//! - `healing.rs`: the power cycle, pause and findings of `holdfast heal`
 //! - `events/`: the recent events of services
 
 pub mod events;
+pub mod healing;
 pub mod jobs;
 pub mod restore;
 pub mod services;
@@ -22,6 +24,7 @@ use resources::containers::persistent::PersistentMap;
 use resources::types::id::Term;
 
 use self::events::EventLog;
+use self::healing::Healing;
 use self::jobs::Jobs;
 use self::restore::RestorePhase;
 use self::services::Service;
@@ -42,5 +45,6 @@ pub(crate) struct Addons {
     pub(crate) lost_terms: BTreeSet<Term>,
     /// Set for good by the first restore from `level::CURSOR_FINGERPRINTS` on.
     pub(crate) reuses_indexes: bool,
+    pub(crate) healing: Arc<Healing>,
     pub(crate) events: PersistentMap<String, Arc<EventLog>>,
 }

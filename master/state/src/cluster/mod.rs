@@ -12,7 +12,6 @@
 //! - `members.rs`: the queue and history of Raft membership changes
 //! - `drills.rs`: the lease of the live drill
 //! - `drill_log.rs`, `elections.rs`: the results of drills, and the causes of elections
-//! - `healing.rs`: the power cycle, pause and findings of `holdfast heal`
 //! - `audit_diff.rs`: the values before and after a command, for the audit log
 
 pub mod acls;
@@ -20,7 +19,6 @@ mod audit_diff;
 pub mod drill_log;
 pub mod drills;
 pub mod elections;
-pub mod healing;
 pub mod maintenance;
 pub mod members;
 pub mod principals;
@@ -63,6 +61,5 @@ pub(crate) struct Cluster {
     pub(crate) member_change_count: u64,
     pub(crate) drill: Option<Drill>,
     pub(crate) drill_log: Arc<DrillLog>,
-    pub(crate) healing: Arc<healing::Healing>,
     pub(crate) elections: Arc<ElectionLog>,
 }

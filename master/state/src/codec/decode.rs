@@ -290,7 +290,7 @@ impl Reader {
         state.agents.next_number = head.agents_made;
         state.cluster.drill = head.drill;
         state.cluster.drill_log = head.drill_log;
-        state.cluster.healing = head.healing;
+        state.addons.healing = head.healing;
         state.cluster.elections = head.elections;
         state.cluster.member_change_count = head.member_changes_made;
         state.frameworks.next_number = head.frameworks_made;

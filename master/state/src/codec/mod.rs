@@ -55,6 +55,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::addons::events::EventLog;
+use super::addons::healing::Healing;
 use super::addons::jobs::Move;
 use super::addons::jobs::backups::BackupRow;
 use super::addons::jobs::drains::DrainJob;
@@ -72,7 +73,6 @@ use super::agents::{Agent, AgentStatus};
 use super::cluster::drill_log::DrillLog;
 use super::cluster::drills::Drill;
 use super::cluster::elections::ElectionLog;
-use super::cluster::healing::Healing;
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
 use super::cluster::settings::Settings;
@@ -326,7 +326,7 @@ fn head(state: &State) -> Head {
         member_changes_made: state.cluster.member_change_count,
         declarations: state.declarations,
         drill_log: Arc::clone(&state.cluster.drill_log),
-        healing: Arc::clone(&state.cluster.healing),
+        healing: Arc::clone(&state.addons.healing),
         elections: Arc::clone(&state.cluster.elections),
     }
 }

@@ -13,7 +13,7 @@ use resources::resource::{Reservation, Resource};
 use resources::types::id::AgentId;
 
 use super::{ItemKind, ItemName, PlacementKey};
-use crate::addons::jobs::room::Room;
+use crate::placement::room::Room;
 use crate::{Agent, AgentStatus, State};
 
 /// Finds items by name, and agents by name or free amount. `None` only starts a range.

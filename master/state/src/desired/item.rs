@@ -10,7 +10,6 @@ use resources::types::id::{Principal, VolumeId};
 use super::catalog::Subject;
 use super::{DeclaredPlacement, ItemKind, ItemName, PlacementKey, Refusal};
 use crate::State;
-use crate::addons::services::borrowed::readings;
 
 /// Amounts by resource name. A volume has only `disk`.
 pub type Amounts = BTreeMap<String, Value>;
@@ -144,18 +143,9 @@ impl Item {
         Ok(())
     }
 
-    /// Returns the service that gives this id, `SERVICE-INDEX-NAME`, to a volume of its own.
+    /// Returns the service that gives this id to a volume of its own.
     pub(super) fn service(&self, state: &State) -> Option<&str> {
         let id = Some(&self.name.name).filter(|_| self.name.kind == ItemKind::Volume)?;
-        readings(id).find_map(|(instance, name)| {
-            let (service, role) = (state.service(instance.service)?, &self.name.role);
-            // An instance that a scale-up adds can borrow the volume, and one that has done so
-            // waits for it.
-            let is_its_own = service.definition.role == *role
-                && service.definition.volume(name).is_some()
-                && instance.index < service.desired()
-                && !service.borrowed.contains_key(&(instance.index, role.clone(), name.to_owned()));
-            is_its_own.then_some(instance.service)
-        })
+        state.service_naming_volume(&self.name.role, id)
     }
 }

@@ -10,7 +10,7 @@ use resources::types::id::{AgentId, OperationId};
 use super::catalog::{Key, Subject, labelled, subjects_of};
 use super::planner::Planner;
 use super::{Catalog, Item, ItemKind, Obstacle, Refusal};
-use crate::addons::services::holdings::service_label;
+use crate::hooks::reserving_service;
 use crate::reservations::safeguards::volume_name;
 use crate::{Agent, State};
 
@@ -79,7 +79,7 @@ impl Catalog {
         self.parts(&item.subject()).into_iter().find_map(|(agent, it)| {
             let obstacle = match (item.name.kind, agent.is_inactive_copy(it)) {
                 (ItemKind::Volume, false) if agent.is_trashed(it) => Obstacle::Trashed,
-                (ItemKind::Volume, true) if state.is_last_copy(agent, &volume_name(it)?) => {
+                (ItemKind::Volume, true) if state.is_last_old_copy(agent, &volume_name(it)?) => {
                     Obstacle::LastCopy
                 }
                 (ItemKind::Reservation, true) if !it.is_persistent_volume() => Obstacle::Moving,
@@ -118,7 +118,7 @@ impl Planner<'_> {
         if !all.iter().all(|it| (self.context.can_view)(it.1)) {
             return Err(Refusal::Hidden);
         }
-        if let Some(service) = all.iter().find_map(|it| service_label(it.1)) {
+        if let Some(service) = all.iter().find_map(|it| reserving_service(it.1)) {
             return Err(Refusal::OfService(service.to_owned()));
         }
         all.retain(|(agent, it)| {
@@ -180,7 +180,7 @@ impl Planner<'_> {
 
     /// Checks that an item without a current copy does not exist. Returns the loss if it had data.
     pub(super) fn check_missing(&self, item: &Item) -> Result<Option<String>, Refusal> {
-        if self.draft.is_restore_open() {
+        if self.draft.may_be_outdated() {
             return Err(Refusal::RestoreOpen);
         }
         let subject = item.subject();

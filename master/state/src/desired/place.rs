@@ -13,8 +13,8 @@ use super::planner::Planner;
 use super::steps::amount;
 use super::{DeclaredPlacement, Item, ItemChange, ItemReport, Obstacle, PlacementKey, Refusal};
 use crate::Agent;
-use crate::addons::services::choice::{Chooser, Miss};
 use crate::command::level;
+use crate::placement::choice::{Chooser, Miss};
 use crate::values::Spread;
 
 static NO_DOMAINS: BTreeSet<String> = BTreeSet::new();
@@ -59,13 +59,12 @@ impl Planner<'_> {
                 keys.insert(item.key(&site.stack), item.placement.group.clone());
             }
         }
-        let running: BTreeSet<_> = self.draft.running_moves().map(|it| it.id).collect();
         for (key, group) in keys {
             let Some((top, group)) = key.0.last().zip(group) else { continue };
             let mut members = BTreeSet::new();
             for (agent, part) in self.catalog.holders(&key) {
                 let is_there = !agent.is_inactive_copy(part) && !agent.is_trashed(part);
-                let is_moving = agent.job_of(part).is_some_and(|it| running.contains(&it));
+                let is_moving = agent.job_of(part).is_some_and(|it| self.draft.is_moving(it));
                 if (is_there || is_moving) && !leaving.contains(&(key.clone(), agent.id.clone())) {
                     members.insert((agent.id.clone(), is_there));
                 }
@@ -231,7 +230,7 @@ impl Planner<'_> {
         if new == old {
             return Ok(());
         }
-        if self.draft.is_restore_open() {
+        if self.draft.may_be_outdated() {
             return Err(Refusal::RestoreOpen);
         }
         if matches!(report.change, ItemChange::Unchanged | ItemChange::Changed) {

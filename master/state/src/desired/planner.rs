@@ -20,8 +20,8 @@ use super::{
     Catalog, Context, Item, ItemChange, ItemKind, ItemName, ItemPlan, ItemReport, Obstacle,
     PlacementKey, Refusal, reversals,
 };
-use crate::addons::services::holdings::service_label;
 use crate::command::{Rejection, level};
+use crate::hooks::reserving_service;
 use crate::operations::transactions::placeholder_id;
 use crate::reservations::safeguards::Safeguard;
 use crate::values::{Member, SafeguardAction, TransactionId, name};
@@ -344,11 +344,11 @@ impl<'a> Planner<'a> {
 
     /// Applies operations to the draft, as a transaction would, and adds them to the plan.
     fn run(&mut self, agent_id: &AgentId, operations: Vec<Operation>) -> Result<(), Refusal> {
-        if self.draft.is_restore_open() {
+        if self.draft.may_be_outdated() {
             return Err(Refusal::RestoreOpen);
         }
         let made: Vec<Resource> = operations.iter().flat_map(Operation::converted).collect();
-        if let Some(service) = made.iter().find_map(service_label) {
+        if let Some(service) = made.iter().find_map(reserving_service) {
             return Err(Refusal::OfService(service.to_owned()));
         }
         let member = |(operation, position): (Operation, usize)| Member {

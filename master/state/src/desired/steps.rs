@@ -13,8 +13,8 @@ use resources::resource::{Disk, Persistence, ReservationKind, Resource, VolumeMo
 use super::catalog::labelled;
 use super::{Amounts, Item, ItemKind, Refusal};
 use crate::Agent;
-use crate::addons::jobs::room::{Room, Want};
-use crate::addons::services::definition::Volume;
+use crate::command::service::definition::Volume;
+use crate::placement::room::{Room, Want};
 
 /// Operations, and the item's resources after them.
 #[derive(Default)]

@@ -11,7 +11,6 @@
 //! an absent agent and disappears with a gone one.
 //!
 //! - `conflicts.rs`: which operations on an instance exclude each other
-//! - `room.rs`: picks free resources, also for the scheduler
 //! - `target.rs`: reserves, creates and locks the new copy
 //! - `sequence.rs`: the step loop, and the early end of a job
 //! - `switch.rs`: makes the new copy the current one
@@ -27,7 +26,6 @@ pub mod drains;
 mod locks;
 mod moves;
 mod release;
-pub mod room;
 mod sequence;
 pub mod successors;
 mod switch;

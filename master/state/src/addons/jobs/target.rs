@@ -12,10 +12,10 @@ use resources::types::id::{AgentId, FrameworkId, OperationId, VolumeId};
 use resources::types::role::Role;
 
 use super::JOB_PREFIX;
-use super::room::Room;
 use crate::command::backup::JobError;
 use crate::command::{Code, Effect, Rejection, level};
 use crate::operations::{OperationRecord, OperationState, name};
+use crate::placement::room::Room;
 use crate::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::reservations::safeguards::volume_name;
 use crate::{Agent, Moment, State};

@@ -95,7 +95,7 @@ impl State {
         self.cluster.elections = Arc::new(self.cluster.elections.restored());
         Arc::make_mut(&mut self.cluster.drill_log).mark_restored();
         // The machine may have returned, and started tasks, after the backup.
-        Arc::make_mut(&mut self.cluster.healing).cycle = None;
+        Arc::make_mut(&mut self.addons.healing).cycle = None;
         // The holds must apply from the first entry on, whichever release wrote the backup. The
         // level also keeps a release that would ignore them from opening this state.
         self.level = self.level.max(level::RESTORE_HOLDS);

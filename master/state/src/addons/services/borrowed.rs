@@ -13,11 +13,11 @@ use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
-use super::choice::Chooser;
 use super::holdings::{Holdings, Owner, Part, Site, owner};
 use super::{InstanceId, Revised, Service};
 use crate::command::service::{ServiceAction, ServiceChange};
 use crate::command::{Code, Message, level};
+use crate::placement::choice::Chooser;
 use crate::reservations::safeguards::VolumeName;
 use crate::{Agent, State};
 
@@ -45,7 +45,7 @@ pub fn is_borrowed(volume: &Resource) -> bool {
 }
 
 /// Returns each way to read an id as `SERVICE-INDEX-NAME`. Both names may contain numbers.
-pub(crate) fn readings(id: &str) -> impl Iterator<Item = (InstanceId<'_>, &str)> {
+fn readings(id: &str) -> impl Iterator<Item = (InstanceId<'_>, &str)> {
     id.match_indices('-').filter_map(|(at, _)| Some((InstanceId::parse(&id[..at])?, &id[at + 1..])))
 }
 
@@ -172,6 +172,20 @@ impl State {
                     self.service(service)?.borrows(&(index, role.clone(), name.to_owned()));
                 borrows.then(|| Owner { service, index, part: Part::Volume(name.to_owned()) })
             })
+        })
+    }
+
+    /// Returns the service that gives this id, `SERVICE-INDEX-NAME`, to a volume of its own.
+    pub(crate) fn creator_of_id<'a>(&self, role: &Role, id: &'a str) -> Option<&'a str> {
+        readings(id).find_map(|(instance, name)| {
+            let service = self.service(instance.service)?;
+            // An instance that a scale-up adds can borrow the volume, and one that has done so
+            // waits for it.
+            let is_its_own = service.definition.role == *role
+                && service.definition.volume(name).is_some()
+                && instance.index < service.desired()
+                && !service.borrowed.contains_key(&(instance.index, role.clone(), name.to_owned()));
+            is_its_own.then_some(instance.service)
         })
     }
 

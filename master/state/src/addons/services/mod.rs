@@ -14,8 +14,7 @@
 //! - `readiness.rs`: the tasks that have been ready and no longer are
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances
 //! - `members.rs`: the commands that add and remove the members of a database
-//! - `choice.rs`: chooses an agent under placement constraints, also for files and moves
-//! - `placement.rs`: failure domains, and the choice of disks
+//! - `placement.rs`: the failure domains of instances
 //! - `ports.rs`: matches reserved ports with those of a definition
 //! - `secrets.rs`: encrypted secrets, and the updates that their changes start
 //! - `teams.rs`: the records of teams, and the limits that they put on services
@@ -29,7 +28,6 @@ mod apply;
 pub mod borrowed;
 pub mod budget;
 mod changes;
-pub mod choice;
 mod cleanup;
 pub mod cycle;
 mod history;
@@ -59,7 +57,6 @@ pub(crate) use self::cleanup::TRASH_GRACE;
 pub use self::history::ServiceVersion;
 use self::holdings::Holdings;
 pub use self::instance::{InstanceId, InstanceRecord, Intent};
-pub use self::placement::attribute_text;
 pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Replaced, Rollout, Service};
 pub use self::scope::Scope;
 use crate::command::rejection::Rejection;

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Backup, Catalog, Job, JobKind, JobPhase, Needs, Purpose};
 use crate::addons::services::Service;
-use crate::addons::services::choice::Chooser;
 use crate::command::backup::JobError;
 use crate::command::level;
+use crate::placement::choice::Chooser;
 use crate::{Agent, Moment, State};
 
 /// Other agents that try to read one backup.
@@ -43,7 +43,7 @@ impl Backup {
         }
     }
 
-    /// Returns whether it was read as well as the cluster allows.
+    /// Returns whether another agent has read the backup, or there was no other agent to read it.
     pub(super) const fn is_checked(&self) -> bool {
         matches!(self.proof, Some(Proof::Read(_) | Proof::Local))
     }

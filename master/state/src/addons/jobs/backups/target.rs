@@ -13,16 +13,16 @@ use resources::types::id::AgentId;
 use super::start::Draft;
 use super::{Backup, Job, JobKind};
 use crate::Agent;
-use crate::addons::jobs::room::{Room, Want};
 use crate::addons::jobs::target::{Owners, Target};
 use crate::addons::services::Service;
 use crate::addons::services::borrowed::is_borrowed;
-use crate::addons::services::choice::Chooser;
 use crate::addons::services::definition::secret_of_instance;
 use crate::addons::services::definition::{Content, Definition, Volume};
 use crate::addons::services::holdings::{Holdings, Owner, Part, Site, owner};
 use crate::command::backup::JobError;
 use crate::command::{Code, Effect};
+use crate::placement::choice::Chooser;
+use crate::placement::room::{Room, Want};
 use crate::reservations::ownership::locks;
 
 /// The new volumes that a job should fill.

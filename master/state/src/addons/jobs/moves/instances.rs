@@ -6,12 +6,12 @@ use resources::types::id::{AgentId, CheckpointId};
 
 use super::{Move, Phase};
 use crate::addons::services::borrowed::is_borrowed;
-use crate::addons::services::choice::Chooser;
 use crate::addons::services::holdings::{Holdings, instance_labels};
 use crate::addons::services::{Lifecycle, Service};
 use crate::agents::Agent;
 use crate::command::moves::MoveSubject;
 use crate::command::{Code, Effect};
+use crate::placement::choice::Chooser;
 use crate::reservations::safeguards::volume_name;
 use crate::{Moment, State};
 

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use resources::resource::Resource;
 
 use crate::State;
-use crate::addons::services::choice::{Chooser, Unmet};
 use crate::addons::services::definition::Placement;
 use crate::addons::services::holdings::Holdings;
 use crate::agents::Agent;
 use crate::command::moves::MoveRequest;
+use crate::placement::choice::{Chooser, Unmet};
 use crate::values::{DeclaredPlacement, PlacementKey};
 
 /// A placement, and the failure domains that the other replicas have under it.

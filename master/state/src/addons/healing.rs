@@ -92,7 +92,7 @@ impl State {
     /// Returns the record of healing.
     #[must_use]
     pub fn healing(&self) -> &Healing {
-        &self.cluster.healing
+        &self.addons.healing
     }
 
     /// Returns the text of the last verdict, if it is of this kind and its agent is still away.
@@ -123,6 +123,8 @@ impl State {
             HealCommand::Claim { agent_id, run, timeout, is_test } => {
                 let agent = self.known_agent(agent_id)?;
                 let is_taken = |it: &Cycle| it.covers(agent) || it.is_running(now.clock);
+                // A real cycle needs a machine that fell silent unexpectedly. A test needs the
+                // opposite: one that answers, and that an operator has taken out of service.
                 if next.cycle.as_ref().is_some_and(is_taken)
                     || is_planned(agent) != *is_test
                     || is_silent(agent) == *is_test
@@ -176,7 +178,7 @@ impl State {
 
     pub(crate) fn note_restart(&mut self, restarted: Option<AgentId>) {
         let Some(agent_id) = restarted else { return };
-        let Some(cycle) = &mut Arc::make_mut(&mut self.cluster.healing).cycle else { return };
+        let Some(cycle) = &mut Arc::make_mut(&mut self.addons.healing).cycle else { return };
         if cycle.agent_id == agent_id {
             cycle.has_restarted = true;
         } else {

@@ -8,9 +8,9 @@ use resources::cluster::attribute::AttributeValue;
 use resources::format::parse;
 use resources::types::truncate;
 
-use super::definition::{Placement, Spread};
-use super::placement::{attribute, attribute_text};
+use super::{attribute, attribute_text};
 use crate::command::level;
+use crate::command::service::definition::{Placement, Spread};
 use crate::{Agent, Code, Message, State};
 
 /// The constraints of one choice.

@@ -1,5 +1,5 @@
-//! Picks an agent's free resources for an instance. Moves, restores and the scheduler all place
-//! with [`Room::take`].
+//! Picks an agent's free resources for an item or an instance. Files, jobs and the scheduler all
+//! place with [`Room::take`].
 
 use std::cmp::Reverse;
 
@@ -8,7 +8,7 @@ use resources::resource::{DiskSourceKind, ReservationKind, Resource};
 use resources::set::Resources;
 
 use crate::Agent;
-use crate::addons::services::definition::Volume;
+use crate::command::service::definition::Volume;
 
 /// A resource to place.
 #[derive(Debug, Clone, Copy)]
@@ -45,7 +45,7 @@ impl Room {
     }
 
     /// Returns all that the agent would offer. A move can refine an existing reservation.
-    pub(super) fn offered(agent: &Agent) -> Self {
+    pub(crate) fn offered(agent: &Agent) -> Self {
         let mut free = agent.total.available(&agent.used);
         free.subtract_all(&agent.withheld_unused());
         Self(free)
@@ -85,7 +85,7 @@ impl Room {
 
     /// Returns the free entries that dynamic reservations can turn into the wanted resource. A
     /// whole MOUNT disk is used only for a volume that has one now, or whose definition chooses it.
-    pub(super) fn candidates<'a>(
+    pub(crate) fn candidates<'a>(
         &'a self,
         wanted: &'a Resource,
         chooser: Option<&'a Volume>,
