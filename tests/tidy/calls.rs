@@ -10,7 +10,10 @@ use super::imports::{ADDON_LAYERS, STATE_LAYERS};
 use super::{Source, assert_none, root, sources};
 
 const STATE: &str = "master/state/src/";
-/// The modules that may use the add-ons. `lib` holds `State::apply`.
+const LEADER: &str = "master/leader/src/";
+/// The modules of the leader that may use the add-ons.
+const LEADER_ADDON_USERS: [&str; 3] = ["hooks.rs", "jobs/", "addon_views.rs"];
+/// The modules of the state that may use the add-ons. `lib` holds `State::apply`.
 const ADDON_USERS: [&str; 3] = ["lib", "hooks", "codec"];
 /// The modules that every layer may call.
 const COMMON: [&str; 3] = ["lib", "queries", "hooks"];
@@ -27,7 +30,7 @@ struct Call<'a> {
 
 /// Returns the top-level module or the add-on that a file belongs to.
 fn module(source: &Source) -> &str {
-    let path = &source.path[STATE.len()..];
+    let Some(path) = source.path.strip_prefix(STATE) else { return "leader" };
     let path = path.strip_prefix("addons/").filter(|it| *it != "mod.rs").unwrap_or(path);
     path.split(['/', '.']).next().unwrap()
 }
@@ -52,6 +55,9 @@ fn calls(sources: &[Source]) -> Vec<Call<'_>> {
     let declaration = Regex::new(r"(?-u)^pub[(a-z)]* (?:struct|enum) (\w+)").unwrap();
     let definition = Regex::new(r"(?-u)^    (pub[(a-z: )]* )?(?:const )?fn (\w+)").unwrap();
     let usage = Regex::new(r"(?-u)(\w*)\.(\w+)(?:\(|::<)|\b([A-Z]\w*)::([a-z]\w*)").unwrap();
+    let addons = ADDON_LAYERS.replace(' ', "|");
+    let import = Regex::new(&format!(r"(?-u)\bstate::(\{{.*)?\b({addons})\b")).unwrap();
+    let import = |line: &str| import.is_match(line) && !line.contains("command::");
     let (mut declared, mut methods) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
     for source in sources {
         for (_, line, owner) in lines_with_type(source) {
@@ -69,7 +75,7 @@ fn calls(sources: &[Source]) -> Vec<Call<'_>> {
         for (number, line, own_type) in lines_with_type(source) {
             let call =
                 |to, name| Call { from, to, place: format!("{}:{number}: {name}", source.path) };
-            if line.contains("addons") {
+            if line.contains("addons") || from == "leader" && import(line) {
                 calls.push(call("addons", "addons"));
             }
             for found in usage.captures_iter(line) {
@@ -99,6 +105,15 @@ fn state_sources() -> Vec<Source> {
     sources().into_iter().filter(|it| it.path.starts_with(STATE)).collect()
 }
 
+/// Returns the files of the state, and those of the leader that must not use the add-ons.
+fn core_sources() -> Vec<Source> {
+    let is_core = |path: &str| !LEADER_ADDON_USERS.iter().any(|it| path.starts_with(it));
+    let leader = sources()
+        .into_iter()
+        .filter(|it| !it.is_test() && it.path.strip_prefix(LEADER).is_some_and(is_core));
+    state_sources().into_iter().chain(leader).collect()
+}
+
 /// Returns the places that use an add-on without a hook.
 fn bypasses(sources: &[Source]) -> Vec<String> {
     let is_bypass =
@@ -108,7 +123,7 @@ fn bypasses(sources: &[Source]) -> Vec<String> {
 
 #[test]
 fn the_core_reaches_the_addons_only_through_hooks() {
-    assert_none("uses of an add-on outside master/state/src/hooks.rs", &bypasses(&state_sources()));
+    assert_none("uses of an add-on outside a `hooks.rs`", &bypasses(&core_sources()));
 }
 
 #[test]
@@ -126,6 +141,22 @@ fn every_form_of_a_bypass_is_found() {
     sources.push(Source { path: format!("{STATE}agents/planted.rs"), text });
     let mut found = bypasses(&sources);
     found.retain(|it| it.contains("planted.rs"));
+    assert_eq!(found.len(), forms.len(), "{found:#?}");
+}
+
+#[test]
+fn a_bypass_in_the_leader_is_found() {
+    let forms = [
+        "use crate::state::services::Service;",
+        "use crate::state::{State, jobs};",
+        "state.service_of(id);",
+    ];
+    let allowed =
+        "use crate::state::command::restore::RestoreCommand; hooks::is_service(state, id);";
+    let mut sources = core_sources();
+    let text = format!("{}\n{allowed}", forms.join("\n"));
+    sources.push(Source { path: format!("{LEADER}leader/planted.rs"), text });
+    let found = bypasses(&sources);
     assert_eq!(found.len(), forms.len(), "{found:#?}");
 }
 

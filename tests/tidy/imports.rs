@@ -10,7 +10,7 @@ use super::{Source, assert_none, root, sources};
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
 const LAYERS: [(&str, &str); 17] = [
-    ("master/leader/src", "jobs allocator leader"),
+    ("master/leader/src", "hooks jobs allocator leader addon_views"),
     ("master/leader/src/leader", "constraints types core"),
     (
         "master/src",

@@ -5,7 +5,7 @@ use super::{assert_none, sources};
 
 /// Modules without clock, randomness, hash map, float arithmetic, lock, thread, `async` or I/O:
 /// the root file, which carries the `deny` block, and the imports allowed besides `std`.
-const PURE: [(&str, &[&str]); 9] = [
+const PURE: [(&str, &[&str]); 10] = [
     ("common/agent-protocol/src/lib.rs", &["resources", "serde", "crate"]),
     (
         "common/resources/src/lib.rs",
@@ -45,6 +45,7 @@ const PURE: [(&str, &[&str]); 9] = [
             "resources",
             "agent_protocol",
             "crate::state",
+            "crate::hooks",
             "crate::allocator",
             "super",
             "self",
@@ -52,6 +53,7 @@ const PURE: [(&str, &[&str]); 9] = [
     ),
     ("master/leader/src/leader/types/mod.rs", LEADER_IMPORTS),
     ("master/leader/src/leader/core/mod.rs", LEADER_IMPORTS),
+    ("master/leader/src/hooks.rs", &["resources", "agent_protocol", "crate::state"]),
     ("master/leader/src/jobs/mod.rs", &["resources", "agent_protocol", "crate::state", "super"]),
     (
         "master/services/src/lib.rs",
@@ -84,6 +86,7 @@ const LEADER_IMPORTS: &[&str] = &[
     "crate::state",
     "crate::allocator",
     "crate::leader::constraints",
+    "crate::hooks",
     "crate::jobs",
     "crate::leader::types",
     "crate::leader::core",
@@ -131,10 +134,10 @@ const DOMAIN_WORDS: [&str; 8] = [
 const RAFT_IMPORTS: [&str; 3] =
     ["resources::cluster::members", "resources::types::id", "resources::types::time"];
 
-/// Whether `path` is in the folder whose root file is `head`.
+/// Whether `path` belongs to the module whose root file is `head`.
 fn is_part_of(path: &str, head: &str) -> bool {
-    let (folder, _) = head.rsplit_once('/').unwrap();
-    path.starts_with(&format!("{folder}/"))
+    let folder = head.strip_suffix("mod.rs").or_else(|| head.strip_suffix("lib.rs"));
+    folder.map_or(path == head, |folder| path.starts_with(folder))
 }
 
 #[test]

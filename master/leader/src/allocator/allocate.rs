@@ -14,8 +14,8 @@ use super::fairness::drf::NodeId;
 use super::frameworks::clients::Client;
 use super::obstacle::Obstacle;
 use super::types::{Activity, Capabilities, Part, Settings};
+use crate::hooks;
 use crate::state::reservations::owner_guard::GuardedRoles;
-use crate::state::services::holdings::service_label;
 
 /// The two passes of a cycle over its agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -347,7 +347,7 @@ impl<'a> Cycle<'a> {
 /// Returns whether a client may be offered a resource that an instance may have reserved. Only its
 /// service gets it, apart from a volume, which `holdfast run --volume` uses in the very same role.
 fn is_free_for(resource: &Resource, client: &Client) -> bool {
-    match (service_label(resource), &client.service) {
+    match (hooks::reserving_service(resource), &client.service) {
         (None, _) => true,
         (Some(owner), Some(service)) => owner == service,
         (Some(_), None) => {

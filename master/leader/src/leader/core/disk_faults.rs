@@ -7,6 +7,7 @@ use resources::task::{TaskState, TaskStatus};
 use resources::types::id::{AgentId, FrameworkId};
 
 use super::frameworks::{BacklogItem, Frameworks};
+use crate::hooks;
 use crate::state::frameworks::Framework;
 use crate::state::{Agent, State, TaskName};
 
@@ -69,7 +70,7 @@ fn queue(streams: &mut Frameworks, name: &TaskName) {
 }
 
 fn affected(state: &State, agent: &Agent) -> BTreeMap<TaskName, String> {
-    let names = agent.tasks.keys().filter(|it| state.service_of(&it.framework_id).is_none());
+    let names = agent.tasks.keys().filter(|it| !hooks::is_service(state, &it.framework_id));
     let faults = names.filter_map(|name| {
         let task = state.task(&name.framework_id, &name.task_id).filter(|it| !it.is_ended())?;
         // The tasks of a group share the volumes of their executor.

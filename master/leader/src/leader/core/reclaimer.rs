@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use resources::resource::Resource;
 use resources::types::time::Timestamp;
 
 use super::sessions::Sessions;
+use crate::hooks;
 use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::command::SyncStatus;
 use crate::state::command::moves::MoveCommand;
@@ -76,7 +76,7 @@ impl Reclaimer {
                 continue;
             }
             proposals.extend(expired_trash(state, agent, sessions, now).take(STEPS_MAX));
-            if agent.has_leftovers() {
+            if hooks::has_leftovers(agent) {
                 let kind = Box::new(CommandKind::Move(MoveCommand::Release(agent.id.clone())));
                 proposals.push(Proposal::Command { principal: None, source: None, kind });
             }
@@ -106,9 +106,7 @@ fn is_overdue(agent: &Agent, sessions: &Sessions, now: Timestamp) -> bool {
 }
 
 /// Proposes to destroy an agent's expired trash. A disconnected agent keeps its trash until it
-/// returns. An unavailable volume stays: its data may be elsewhere, and only an operator may
-/// discard it. An old copy stays while the current one cannot be used, and until its instance has
-/// been ready on that one.
+/// returns.
 fn expired_trash(
     state: &State,
     agent: &Agent,
@@ -122,15 +120,9 @@ fn expired_trash(
             && sessions.is_live(&agent.id)
     };
     let due = agent.trash().filter(move |(name, until)| {
-        let volume = || agent.total.find_volume(&name.0, &name.1);
-        let is_needed = |copy: &Resource| {
-            state.is_fallback_copy(copy)
-                || state.successor_fault(agent, copy, |id| sessions.is_live(id)).is_some()
-        };
         *until <= now
             && is_ready()
-            && agent.is_destroyable(name)
-            && !volume().is_some_and(is_needed)
+            && hooks::may_empty_trash(state, agent, name, |id| sessions.is_live(id))
     });
     due.map(|(volume, until)| Proposal::EmptyTrash {
         agent_id: agent.id.clone(),

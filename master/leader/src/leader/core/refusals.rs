@@ -9,6 +9,7 @@ use resources::types::id::{AgentId, FrameworkId, Principal};
 use resources::types::time::Timestamp;
 use resources::types::truncate;
 
+use crate::hooks;
 use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::leader::types::stalls::{Attempt, Stall};
 use crate::state::State;
@@ -89,7 +90,7 @@ impl Refusals {
         let Verdict { agent_id, steps, refused, unlogged } = verdict;
         if refused.is_empty() && !self.has(&framework.id)
             || state.level() < level::REFUSALS
-            || state.service_of(&framework.id).is_some()
+            || hooks::is_service(state, &framework.id)
         {
             return;
         }

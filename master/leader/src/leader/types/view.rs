@@ -2,11 +2,9 @@
 //! index.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_protocol::backup::BackupReport;
 use agent_protocol::disk::FailedDisk;
 use agent_protocol::transfer::Scheme;
 use agent_protocol::usage::{UsageReport, VolumeUsage, size_bytes};
@@ -14,7 +12,6 @@ use resources::cluster::capability::Features;
 use resources::containers::trie::Trie;
 use resources::resource::Resource;
 use resources::resource::stable_id::VolumeKey;
-use resources::task::TaskState;
 use resources::types::id::{AgentId, LogIndex, MasterId, Term};
 use resources::types::time::Timestamp;
 use thiserror::Error;
@@ -22,17 +19,7 @@ use thiserror::Error;
 use crate::leader::types::absence::LastContacts;
 use crate::leader::types::confirmation::{Confirmation, Lapse};
 use crate::leader::types::event::SessionView;
-use crate::state::command::backup::Unusable;
-use crate::state::command::level;
-use crate::state::jobs::backups::Job;
-use crate::state::services::Service;
-use crate::state::services::budget::Budget;
-use crate::state::services::holdings::Holdings;
-use crate::state::services::roster::Roster;
 use crate::state::{Agent, LeaderRecord, StateSnapshot, Task};
-
-/// Maximum number of agents that a request lists as unusable. A job on a further one fails later.
-const UNUSABLE_MAX: usize = 4_096;
 
 /// The leadership as seen by the API layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -189,52 +176,6 @@ impl View {
     #[must_use]
     pub fn transfer_scheme(&self, agent_id: &AgentId) -> Option<Scheme> {
         self.sessions.get(agent_id)?.transfer_scheme
-    }
-    /// Returns the agents that the log has as present, but that cannot work on a backup job.
-    #[must_use]
-    pub fn unusable_agents(&self) -> BTreeMap<AgentId, Unusable> {
-        let present = self.state.agents().filter(|agent| agent.presence.is_present());
-        let unusable = present.filter_map(|agent| {
-            // An agent without running instances sends no heartbeats.
-            let owes_heartbeats = || {
-                let own = agent
-                    .tasks
-                    .keys()
-                    .filter(|it| self.state.service_of(&it.framework_id).is_some());
-                let mut tasks = own.filter_map(|it| self.state.task(&it.framework_id, &it.task_id));
-                tasks.any(|it| it.state == TaskState::Running)
-            };
-            let reason = match (self.features(&agent.id), self.registered.get(&agent.id)) {
-                (None, _) => Unusable::Disconnected,
-                // The session of a host without power stays open for a while.
-                (_, Some(Confirmation::Lapsed(_))) if owes_heartbeats() => Unusable::Disconnected,
-                (Some(it), _) if !it.has(Features::BACKUPS) => Unusable::Outdated,
-                (_, Some(Confirmation::Current(it) | Confirmation::Lapsed(it)))
-                    if it.is_stalled || !it.hung_disks.is_empty() =>
-                {
-                    (self.state.level() >= level::ONE_VIEW).then_some(Unusable::Stalled)?
-                }
-                (Some(_), _) => return None,
-            };
-            Some((agent.id.clone(), reason))
-        });
-        unusable.take(UNUSABLE_MAX).collect()
-    }
-    /// Returns the agent's latest report of a job's current work.
-    #[must_use]
-    pub fn job_progress(&self, job: &Job) -> Option<&BackupReport> {
-        let (work, agent) = (job.current_work()?, self.state.agent_by_checkpoint(&job.agent)?);
-        let mut reports = self.sessions.get(&agent.id)?.backups.iter();
-        reports.find(|report| (report.job, report.pass) == (work.job, work.pass))
-    }
-    /// Returns a service's disruption budget, against which unconfirmed instances count too.
-    #[must_use]
-    pub fn budget<'a>(&self, service: &'a Service) -> Budget<'a> {
-        let holdings = Holdings::of(&self.state, service.name());
-        let is_confirmed =
-            |task: &Task| self.is_connected(&task.agent_id) && self.lapse(task).is_none();
-        let roster = Roster::new(&self.state, service, &holdings, self.now, &is_confirmed);
-        Budget::new(&self.state, service, &roster)
     }
     /// Returns why the last status of an instance cannot be relied on. Only the leader knows.
     #[must_use]

@@ -98,6 +98,8 @@ impl State {
         let mut all = self.copies().find(|it| it.iter().any(is_kept)).ok_or_else(no_choice)?;
         let kept = all.iter().find(|it| is_kept(it)).cloned().expect("found above");
         let conflict = self.conflict(all.clone()).filter(|it| it.copies.contains(&kept));
+        // Only an operator's first choice may stop an instance that runs on another copy. A choice
+        // by the stamps does not count. A later correction must wait until that copy is unused.
         let is_first_choice = conflict.is_some() || kept.is_settled;
         if let Some(conflict) = conflict {
             all = conflict.copies;

@@ -15,6 +15,7 @@ use resources::types::time::Timestamp;
 use resources::types::truncate;
 
 pub(crate) use self::backlog::{Backlog, BacklogItem};
+use crate::hooks;
 use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
 use crate::leader::types::scheduler::{SchedulerEvent, SubscribeRequest};
 use crate::state::State;
@@ -227,7 +228,7 @@ impl Frameworks {
         {
             // The scheduler of services is in this process, so it has no connection to test.
             if let Some(id) =
-                self.by_stream.get(&stream_id).filter(|id| state.service_of(id).is_none())
+                self.by_stream.get(&stream_id).filter(|id| !hooks::is_service(state, id))
             {
                 due.insert(id);
                 self.heartbeats.insert((now, stream_id));

@@ -6,6 +6,7 @@ use resources::types::id::{AgentId, FrameworkId};
 use resources::types::time::Timestamp;
 
 use super::reconciliation::{AcceptFailure, failed_accept_notices};
+use crate::hooks;
 use crate::leader::core::Core;
 use crate::leader::core::offers::{Hold, TakeResult, TakenOffers};
 use crate::leader::core::refusals::Verdict;
@@ -145,7 +146,7 @@ impl Core {
                 if let Some(framework) = framework {
                     let message = rejection.to_string();
                     // A service's operations have no ids, so no status would give it the reason.
-                    if state.service_of(&framework.id).is_some() {
+                    if hooks::is_service(state, &framework.id) {
                         let refusal = Err(SchedulerError::Invalid(message.clone()));
                         actions = vec![Action::AnswerScheduler(request_id, refusal)];
                     }

@@ -7,6 +7,7 @@ use agent_protocol::message::{Instruction, Order};
 use resources::types::id::{AgentId, FrameworkId, OperationId};
 use resources::types::time::Timestamp;
 
+use crate::hooks;
 use crate::leader::core::Core;
 use crate::leader::core::frameworks::timeout_warning;
 use crate::leader::types::event::{Action, WaiterId};
@@ -44,7 +45,7 @@ impl Core {
                 Effect::CapacityChanged(agent_id) => self.offers.capacity_changed(&agent_id),
                 Effect::Resync(agent_id) => actions.extend(self.sessions.resync(state, &agent_id)),
                 Effect::Instruct(agent_id, instruction) => {
-                    instructions.push((agent_id, state.with_stop_notice(*instruction)))
+                    instructions.push((agent_id, hooks::with_stop_notice(state, *instruction)))
                 }
                 Effect::Notify(framework_id, notice) => {
                     actions.extend(self.notify(&framework_id, *notice, now));

@@ -8,6 +8,7 @@ use resources::task::{StatusReason, TaskState, TaskStatus};
 use resources::types::id::{AgentId, OperationId, TaskId};
 use resources::types::time::Timestamp;
 
+use crate::hooks;
 use crate::leader::core::offers::Offers;
 use crate::state::command::accept::Step;
 use crate::state::command::{FeedbackState, Notice, OperationStatus};
@@ -85,7 +86,7 @@ impl<'a> Unrecorded<'a> {
         let awaits_report = || match agent_id {
             Some(_) => is_unreachable && presence.is_none_or(|it| it.is_counted()),
             None => *self.are_tasks_missing.get_or_init(|| {
-                self.state.is_restore_open()
+                hooks::may_be_outdated(self.state)
                     && self.state.agents().any(|it| it.is_awaited() || it.has_unknown_processes())
             }),
         };

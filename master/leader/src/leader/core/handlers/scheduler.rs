@@ -12,6 +12,7 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
 use super::reconciliation::Unrecorded;
+use crate::hooks;
 use crate::leader::core::Core;
 use crate::leader::core::frameworks::BacklogItem;
 use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
@@ -138,7 +139,7 @@ impl Core {
                 let declined = self.offers.decline(&framework_id, &offer_ids, refuse, now);
                 self.count_declined(&framework_id, declined);
                 // Otherwise each pending service would hold an agent for a whole interval.
-                if declined > 0 && state.service_of(&framework_id).is_some() {
+                if declined > 0 && hooks::is_service(state, &framework_id) {
                     self.offers.request_cycle();
                 }
                 CallOutcome::Done(Vec::new())
@@ -264,7 +265,7 @@ impl Core {
         if task.kill == Some(KillRequest { grace }) {
             // The kill is already in the log, so only resend it to the agent.
             let message = Instruction::Kill { framework_id, task_id, grace, stop: None };
-            let message = state.with_stop_notice(message);
+            let message = hooks::with_stop_notice(state, message);
             return CallOutcome::done(self.sessions.instruct(&task.agent_id, message));
         }
         CallOutcome::Log(CommandKind::Kill { framework_id, task_id, grace })

@@ -14,6 +14,7 @@ use crate::allocator::obstacle::Finding;
 use crate::allocator::types::{
     Activity, AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable,
 };
+use crate::hooks;
 use crate::leader::constraints::offer_constraints;
 use crate::leader::types::scheduler::{ExplainRequest, Offer};
 use crate::state::frameworks::Framework;
@@ -180,7 +181,7 @@ fn profile(agent: &Agent) -> AgentProfile {
 fn resources(agent: &Agent) -> AgentResources {
     let mut unconfirmed = agent.unconfirmed();
     let mut withheld = agent.withheld();
-    withheld.add_all(&agent.disk_of_uncreated_copies());
+    withheld.add_all(&hooks::disk_held_by_jobs(agent));
     unconfirmed.subtract_all(&withheld);
     unconfirmed.add_all(&withheld);
     for volume in &agent.unavailable {
@@ -198,7 +199,7 @@ fn view(state: &State, framework: &Framework, suppressed: &BTreeSet<Role>) -> Fr
         .map(|(role, alternatives)| (role.clone(), MinAllocatable(alternatives.clone())));
     FrameworkView {
         principal: info.principal.clone(),
-        service: state.service_of(&framework.id).map(|it| it.name().to_owned()),
+        service: hooks::service_name(state, &framework.id).map(str::to_owned),
         roles: info.roles.clone(),
         suppressed: suppressed.clone(),
         capabilities: capabilities(info),

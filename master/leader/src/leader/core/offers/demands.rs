@@ -9,6 +9,7 @@ use resources::types::time::Timestamp;
 use super::{Offers, as_offered};
 use crate::allocator::agents::Offered;
 use crate::allocator::{Allocation, Part};
+use crate::hooks;
 use crate::leader::types::scheduler::{Demand, Offer};
 use crate::state::State;
 
@@ -98,5 +99,5 @@ impl Offers {
 
 /// Services answer each offer at once, and must not take turns at rescinding each other's.
 fn yields(state: &State, offer: &Offer) -> bool {
-    state.service_of(&offer.framework_id).is_none()
+    !hooks::is_service(state, &offer.framework_id)
 }

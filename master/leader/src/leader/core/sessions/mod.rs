@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use agent_protocol::backup::{BackupReport, BackupWork};
 use agent_protocol::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
+use agent_protocol::transfer::JobId;
 use agent_protocol::transfer::{Transfer, TransferReport};
 use resources::containers::trie::Trie;
 use resources::task::{ExecutorName, StatusUpdate};
@@ -37,6 +38,7 @@ pub use self::pings::Pings;
 use self::reports::Reports;
 use self::rollback::{Position, TermCheck};
 use self::stamping::stamped_messages;
+use crate::hooks;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionViews};
 use crate::state::State;
 use crate::state::agents::reconcile::Difference;
@@ -389,7 +391,7 @@ impl Sessions {
         let Some(view) = self.views.live.get_mut(id) else { return };
         view.transfers.retain(|known| known.move_id != report.move_id);
         view.transfers.push(report);
-        view.transfers.retain(|it| state.find_move(it.move_id).is_some_and(|job| job.is_running()));
+        view.transfers.retain(|it| hooks::is_move_running(state, it.move_id));
         self.revision += 1;
     }
 
@@ -402,7 +404,7 @@ impl Sessions {
         let Some(view) = self.views.live.get_mut(id) else { return };
         view.backups.retain(|known| known.job != report.job);
         view.backups.push(report);
-        view.backups.retain(|it| state.running_jobs().any(|job| job.id.0 == it.job));
+        view.backups.retain(|it| hooks::is_backup_job_running(state, JobId(it.job)));
         self.revision += 1;
     }
 

@@ -13,6 +13,7 @@ use super::backoff::{REGISTRATIONS_IN_FLIGHT_MAX, RetryAdvice};
 use super::rollback::Position;
 use super::stamping::stamped_messages;
 use super::{LiveSession, Peer, Sessions};
+use crate::hooks;
 use crate::leader::core::RETRY_AFTER;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
 use crate::state::agents::reconcile::{
@@ -321,12 +322,11 @@ fn normalize_disks(state: &State, registration: &mut Registration) {
 /// with each launch.
 fn drop_needless_stamps(state: &State, registration: &mut Registration) {
     let is_needed = || {
-        state.is_restore_unfinished()
+        let agent = state.agent_by_checkpoint(&registration.checkpoint_id);
+        hooks::needs_stamps(state, agent)
             || registration.ahead_of.is_some()
             || state.is_from_earlier_incarnation(registration)
-            || state
-                .agent_by_checkpoint(&registration.checkpoint_id)
-                .is_some_and(|agent| agent.has_holds() || state.needs_reports(agent))
+            || agent.is_some_and(crate::state::Agent::has_holds)
     };
     if state.level() < level::COPY_STATES || !is_needed() {
         let agent = state.agent_by_checkpoint(&registration.checkpoint_id);

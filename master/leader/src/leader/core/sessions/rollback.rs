@@ -10,9 +10,10 @@ use resources::types::id::Term;
 
 use super::Sessions;
 use super::backoff::RetryAdvice;
+use crate::hooks;
+use crate::hooks::Evidence;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId};
 use crate::state::command::level;
-use crate::state::restore::Evidence;
 use crate::state::{Agent, State};
 
 /// Whether this leader has committed an entry since it first saw a later term.
@@ -61,7 +62,7 @@ fn alarm(origin: Origin, evidence: Evidence) -> Action {
 
 impl Sessions {
     pub(super) fn admits_later_term(&self, state: &State, term: Term) -> bool {
-        self.term_check == TermCheck::Committed || state.is_lost_term(term)
+        self.term_check == TermCheck::Committed || hooks::is_lost_term(state, term)
     }
 
     /// Rejects an agent that has followed a later term, and proposes one alarm. Usually this master
@@ -96,7 +97,7 @@ impl Sessions {
         term: Term,
         registration: &mut Registration,
     ) -> Option<Action> {
-        let evidence = state.rollback_evidence(term, registration);
+        let evidence = hooks::rollback_evidence(state, term, registration);
         if evidence.is_some() && state.level() >= level::ROLLBACKS {
             registration.ahead_of = Some(term);
             return None;

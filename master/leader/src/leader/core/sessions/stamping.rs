@@ -1,18 +1,16 @@
 //! Adds to each order what its agent records about the volumes; see `agent_protocol::copy`. All of
 //! it follows from the state, so it needs no log entry and a new leader derives it again.
 
-use std::collections::BTreeSet;
-
 use agent_protocol::copy::{Fill, Generation, PARENTS_MAX, Parent, Stamping};
 use agent_protocol::message::{MasterMessage, Order};
 use resources::operation::Operation;
 use resources::resource::Resource;
 
+use crate::hooks;
 use crate::leader::core::order_batches::order_messages;
 use crate::state::command::SyncStatus;
 use crate::state::reservations::copies::CopyState;
 use crate::state::reservations::safeguards::volume_name;
-use crate::state::services::holdings::owner;
 use crate::state::{Agent, Presence, State};
 
 /// Stamps an agent's orders and packs them into messages.
@@ -33,7 +31,7 @@ fn stamping(state: &State, agent: &Agent, order: &Order) -> Option<Stamping> {
         Operation::Create { volumes } if volumes.iter().any(|it| agent.awaits_import(it)) => {
             Some(Stamping::Create(Some(Fill::Restore)))
         }
-        Operation::Create { .. } => Some(Stamping::Create(state.fill_of(record()?))),
+        Operation::Create { .. } => Some(Stamping::Create(hooks::fill_of(state, record()?))),
         Operation::Launch(launch) if launch.volumes().next().is_some() => {
             let index = record()?.index;
             let parents = launch.volumes().filter_map(|volume| {
@@ -55,22 +53,23 @@ fn stamping(state: &State, agent: &Agent, order: &Order) -> Option<Stamping> {
 fn parents(state: &State, agent: &Agent, volume: &Resource) -> Vec<Parent> {
     // An order may be sent long after its acceptance, when its own copy has been replaced.
     let stored = agent.stored_volume(volume);
-    if stored.is_none_or(|it| state.copy_state(agent, it) != CopyState::Current) {
+    if stored.is_none_or(|it| hooks::copy_state(state, agent, it) != CopyState::Current) {
         return Vec::new();
     }
-    let parents = copies(state, agent, volume).into_iter().filter_map(|(holder, copy)| {
-        let is_given_up = match state.copy_state(holder, copy) {
-            CopyState::Trashed => true,
-            // The old copy of a recovery may be newer than the backup.
-            CopyState::Superseded | CopyState::InDoubt(_) | CopyState::Lost => false,
-            CopyState::Current | CopyState::Filling => return None,
-        };
-        Some(Parent {
-            checkpoint_id: holder.checkpoint_id.clone(),
-            volume_id: copy.volume_id()?.clone(),
-            given_up_at: (is_given_up && is_idle(holder, copy)).then_some(holder.confirmed_seq),
-        })
-    });
+    let parents =
+        hooks::copies_of(state, agent, volume).into_iter().filter_map(|(holder, copy)| {
+            let is_given_up = match hooks::copy_state(state, holder, copy) {
+                CopyState::Trashed => true,
+                // The old copy of a recovery may be newer than the backup.
+                CopyState::Superseded | CopyState::InDoubt(_) | CopyState::Lost => false,
+                CopyState::Current | CopyState::Filling => return None,
+            };
+            Some(Parent {
+                checkpoint_id: holder.checkpoint_id.clone(),
+                volume_id: copy.volume_id()?.clone(),
+                given_up_at: (is_given_up && is_idle(holder, copy)).then_some(holder.confirmed_seq),
+            })
+        });
     parents.take(PARENTS_MAX).collect()
 }
 
@@ -82,30 +81,4 @@ fn is_idle(holder: &Agent, copy: &Resource) -> bool {
         && !holder.is_awaited()
         && !holder.holds_deletions()
         && holder.check_unused(std::slice::from_ref(copy)).is_ok()
-}
-
-/// Returns the copies of a volume. Outside services, only a move makes one.
-fn copies<'a>(
-    state: &'a State,
-    agent: &Agent,
-    volume: &Resource,
-) -> Vec<(&'a Agent, &'a Resource)> {
-    let Some(name) = volume_name(volume) else { return Vec::new() };
-    let mut copies = Vec::new();
-    if let Some(own) = owner(volume) {
-        copies = state.volumes_of_instance(own.service, own.index);
-        copies.retain(|(_, it)| {
-            owner(it).as_ref() == Some(&own) && volume_name(it).is_some_and(|it| it.0 == name.0)
-        });
-        return copies;
-    }
-    let moves = state.moves().filter(|job| {
-        [&job.source, &job.target].contains(&&agent.checkpoint_id)
-            && job.volumes.iter().filter_map(volume_name).any(|it| it == name)
-    });
-    let holders: BTreeSet<_> = moves.flat_map(|job| [&job.source, &job.target]).collect();
-    for holder in holders.into_iter().filter_map(|id| state.agent_by_checkpoint(id)) {
-        copies.extend(holder.total.find_volume(&name.0, &name.1).map(|copy| (holder, copy)));
-    }
-    copies
 }
