@@ -16,8 +16,8 @@ use std::time::Duration;
 use mimalloc::MiMalloc;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::cli::Prepared;
 use crate::exit::Failure;
+use crate::flags::shared_lines::Prepared;
 use crate::flags::{Notes, Origins, Process};
 use crate::huge_pages::PageSize;
 
@@ -120,7 +120,7 @@ fn run() -> Result<(), Failure> {
 fn master(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Huge);
     telemetry::use_queue(&master::DROPPED_LOG_LINES);
-    start(argv, || Prepared::master(argv), run_master)
+    start(argv, || Prepared::master(argv, cli::superseded_lines), run_master)
 }
 
 fn run_master(argv: &[String], prepared: Prepared) -> Result<(), Failure> {
@@ -133,7 +133,7 @@ fn run_master(argv: &[String], prepared: Prepared) -> Result<(), Failure> {
     config.flags.extend(notes.values);
     config.config_file = notes.config.map(Into::into);
     config.start = prepared.start.unwrap_or_default();
-    config.flag_parser = Some(cli::FLAG_PARSER);
+    config.flag_parser = Some(flags::overlay::FLAG_PARSER);
     for exposure in config.exposures() {
         tracing::warn!("{exposure}");
     }
@@ -161,7 +161,7 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let prepare = || {
         let runtime = runtime(&mut Builder::new_current_thread())?;
-        let prepared = runtime.block_on(Prepared::agent(argv));
+        let prepared = runtime.block_on(Prepared::agent(argv, cli::superseded_lines));
         // A lookup of a master's name may still be blocked.
         runtime.shutdown_background();
         prepared

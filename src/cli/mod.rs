@@ -35,8 +35,7 @@ pub(crate) use listing::Listing;
 pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
-pub(crate) use self::commands::init::overlay::FLAG_PARSER;
-pub(crate) use self::commands::init::shared_lines::{Prepared, update_shared_settings};
+pub(crate) use self::commands::init::superseded_lines;
 use self::commands::{
     agent, apply, audit, auth, backup, ca, completion, context, debug, doctor, events, explain,
     framework, help, import, init, maintenance, manual, operation, principal, purge, quota,

@@ -5,11 +5,17 @@
 //!
 //! - `sources.rs`: reads and merges the sources
 //! - `managed.rs`: the shared settings in a config file, which yield to all of these
+//! - `shared.rs`: the flags that hosts may share, and their check
+//! - `overlay.rs`: the masters' check of changes to them by `holdfast settings`
+//! - `shared_lines.rs`: their way into the configuration of a process that starts
 //! - `value.rs`: quotes, booleans, lists and `file://` values
 //! - `mesos/`: the flags of Mesos
 
 mod managed;
 mod mesos;
+pub(crate) mod overlay;
+pub(crate) mod shared;
+pub(crate) mod shared_lines;
 mod sources;
 mod value;
 

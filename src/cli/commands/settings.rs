@@ -8,12 +8,12 @@ use futures::future::join_all;
 use schema::{ChangeSettings, MasterSettings, SharedSettings, build, routes};
 use serde_json::json;
 
-use super::init::overlay::parse_flags;
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, show_dry_run};
 use crate::cli::output::{Output, print, print_data, row};
 use crate::exit::Failure;
+use crate::flags::overlay::parse_flags;
 
 /// The longest wait for a master to store the settings.
 const STORE_WAIT: Duration = Duration::from_secs(5);

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::directory::Directory;
-use super::inventory::{Framework, FrameworkName, Host, Kind};
+use super::inventory::{Framework, FrameworkName, Host};
 use crate::exit::Failure;
+use crate::flags::shared::Kind;
 
 /// Administers the cluster and runs services.
 pub(super) const OPERATOR: &str = "operator";

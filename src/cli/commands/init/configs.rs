@@ -8,13 +8,15 @@ use toml_edit::{Array, DocumentMut, Key, value};
 
 use super::access::{Credential, OPERATOR};
 use super::directory::Directory;
-use super::inventory::{Host, Inventory, Kind, PEER_PORT_OFFSET, toml_error};
+use super::inventory::{Host, Inventory, PEER_PORT_OFFSET, toml_error};
 use crate::flags::ConfigFile;
+use crate::flags::shared::Kind;
 
 /// A master's key file for secrets.
 pub(super) const SECRETS_KEY: &str = "secrets.key";
 /// The distance of `zk-listen` from the public port. A framework's own ZooKeeper may have 2181.
-pub(super) const ZK_PORT_OFFSET: u16 = 2000;
+const ZK_PORT_OFFSET: u16 = 2000;
+const MASTER_PORT: u16 = 5050;
 
 /// The directories of a process on its host.
 pub(super) struct Paths {
@@ -229,4 +231,25 @@ pub(super) fn with_host_in_header(text: &str, host: &Host) -> String {
 
 fn with_header(kind: Kind, host: &Host, config: impl std::fmt::Display) -> String {
     format!("# The {kind} on {host}. Each key is a flag of `holdfast {kind}`.\n{config}")
+}
+
+/// Returns the generated lines that a shared setting supersedes.
+pub(crate) fn superseded_lines(kind: Kind, listen: &str) -> String {
+    let listen = Address::parse_lenient(listen);
+    if kind == Kind::Master {
+        let zk = listen.map(|it| it.with_port(it.port.saturating_add(ZK_PORT_OFFSET)));
+        let switches = [
+            "forward-to-leader",
+            "authenticate-frameworks",
+            "authenticate-agents",
+            "agent-timeout-spans-elections",
+        ];
+        let zk = zk.map(|it| format!("zk-listen = \"{it}\"\n")).unwrap_or_default();
+        return zk.replace("[::]", "0.0.0.0")
+            + &switches.map(|it| format!("{it} = true\n")).concat();
+    }
+    // Of the lines that can be shared, only the ports depend on the host.
+    let port = listen.map_or(MASTER_PORT, |it| it.port.saturating_sub(1));
+    let paths = Paths { files: String::new(), work_dir: String::new() };
+    agent(&Inventory { port, ..Inventory::default() }, &Ipv4Addr::LOCALHOST.into(), &paths)
 }

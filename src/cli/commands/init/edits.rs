@@ -7,11 +7,12 @@ use toml::{Table, Value};
 
 use super::configs;
 use super::directory::Directory;
-use super::inventory::{Host, Inventory, Kind};
-use super::settings::{MEMBERSHIP, Settings, is_among, is_per_host};
+use super::inventory::{Host, Inventory};
+use super::settings::Settings;
 use crate::document;
 use crate::exit::Failure;
 use crate::flags::ConfigFile;
+use crate::flags::shared::{Kind, MEMBERSHIP, is_among, is_per_host};
 
 /// Flags that describe one machine, though a uniform cluster can share them.
 pub(super) const MACHINE: &str = "resources attributes domain external-log-file";

@@ -8,9 +8,10 @@ use edge::auth::user::UserSpec;
 use resources::types::role::Role;
 
 use super::access;
-use super::inventory::{DAYS_MAX, FrameworkName, Host, Kind, PORT_MAX, SECONDS};
+use super::inventory::{DAYS_MAX, FrameworkName, Host, PORT_MAX, SECONDS};
 use super::settings::Changes;
 use crate::cli::mutation;
+use crate::flags::shared::Kind;
 
 /// Flags of `init`.
 #[derive(Debug, Args)]

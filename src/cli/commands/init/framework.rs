@@ -10,8 +10,9 @@ use super::access::{self, Credential, Credentials, pretty};
 use super::authority::{Authority, Certificates};
 use super::configs;
 use super::directory::Directory;
-use super::inventory::{Framework, FrameworkName, Host, Inventory, Kind};
+use super::inventory::{Framework, FrameworkName, Host, Inventory};
 use crate::exit::Failure;
+use crate::flags::shared::Kind;
 
 /// The ACLs and credentials of one master.
 struct MasterAccess {

@@ -12,11 +12,12 @@ use super::authority::{self, Authority, Certificates};
 use super::configs::{self, Joining};
 use super::directory::Directory;
 use super::edits::{self, COMMON_FILES, Edits};
-use super::inventory::{Host, Inventory, Kind};
+use super::inventory::{Host, Inventory};
 use super::settings::Settings;
 use super::{framework, prometheus};
 use crate::exit::Failure;
 use crate::flags::ConfigFile;
+use crate::flags::shared::Kind;
 
 /// The operator's context.
 pub(super) const CONTEXT: &str = "clients/context.toml";

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::flags::Process;
+use crate::flags::shared::Kind;
 
 /// The distance of the Raft port from a master's public port, as in the default `--peer-listen`.
 pub(super) const PEER_PORT_OFFSET: u16 = 1000;
@@ -94,13 +94,6 @@ impl fmt::Display for Host {
     }
 }
 
-/// A kind of process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
-    Master,
-    Agent,
-}
-
 impl Kind {
     /// Lists the masters and then the agents, each with its kind.
     pub(super) fn label<'a>(
@@ -119,22 +112,6 @@ impl Kind {
     /// The configuration of a process in the output directory.
     pub(super) fn config(self, host: &Host) -> String {
         format!("{}.toml", self.folder(host))
-    }
-
-    pub(super) fn process(self) -> Process {
-        match self {
-            Self::Master => crate::MASTER,
-            Self::Agent => crate::AGENT,
-        }
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Master => "master",
-            Self::Agent => "agent",
-        })
     }
 }
 

@@ -6,8 +6,6 @@
 //! - `flags.rs`: the subcommands and their flags
 //! - `inventory.rs`: the list of hosts, `cluster.toml`
 //! - `settings.rs`: the flags that hosts share, `settings.toml`
-//! - `overlay.rs`: the masters' check of changes to them by `holdfast settings`
-//! - `shared_lines.rs`: their way into the configuration of a process that starts
 //! - `edits.rs`: the operator's changes to single hosts
 //! - `prometheus.rs`: the files for Prometheus
 //! - `configs.rs`: the configurations of masters, agents, drivers and the operator
@@ -28,10 +26,8 @@ mod framework;
 mod generate;
 mod inventory;
 pub(crate) mod join;
-pub(crate) mod overlay;
 pub(super) mod prometheus;
 mod settings;
-pub(crate) mod shared_lines;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,16 +38,18 @@ use clap::parser::ValueSource;
 use serde_json::json;
 
 use self::authority::Certificates;
+pub(crate) use self::configs::superseded_lines;
 use self::directory::Directory;
 use self::edits::Edits;
 pub(crate) use self::flags::Init;
 use self::flags::{Command, Create, FrameworkFlags, Hosts};
 use self::generate::{CONTEXT, Generator, Replaced};
-use self::inventory::{Framework, Host, Inventory, Kind};
+use self::inventory::{Framework, Host, Inventory};
 use self::settings::{Changes, SETTINGS, Settings};
 use crate::cli::output::{Output, print, print_data, table};
 use crate::exit::Failure;
 use crate::flags::ConfigFile;
+use crate::flags::shared::Kind;
 
 const INVENTORY: &str = "cluster.toml";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,8 +13,10 @@ use super::{Identity, Joined, Session, allow_for_nat, pending_key, read, refused
 use crate::AGENT;
 use crate::cli::commands::init::configs::{self, Paths};
 use crate::cli::commands::init::directory::Directory;
-use crate::cli::commands::init::inventory::{Host, Inventory, Kind};
+use crate::cli::commands::init::inventory::{Host, Inventory};
 use crate::exit::Failure;
+use crate::flags::shared::Kind;
+use crate::flags::shared_lines::update_shared_settings;
 
 const CONFIG: &str = "agent.toml";
 const KEY: &str = "agent/host-key.pem";
@@ -74,7 +76,7 @@ pub(super) async fn join(session: &Session<'_>, token: JoinToken) -> Result<Join
     let path = dir.path(CONFIG);
     let update = async {
         let (flags, _) = AGENT.parse_alone(&[format!("--config={path}")])?;
-        crate::cli::update_shared_settings(&path, &flags).await
+        update_shared_settings(&path, &flags, configs::superseded_lines).await
     };
     if let Err(reason) = Box::pin(update).await {
         tracing::warn!("cannot get the shared settings; the agent tries at its start: {reason}");

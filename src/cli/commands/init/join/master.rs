@@ -18,10 +18,10 @@ use crate::cli::commands::init::authority::Authority;
 use crate::cli::commands::init::configs::{self, Paths, SECRETS_KEY};
 use crate::cli::commands::init::directory::Directory;
 use crate::cli::commands::init::edits::MACHINE;
-use crate::cli::commands::init::inventory::{Host, Inventory, Kind, PORT_MAX};
-use crate::cli::commands::init::settings::{is_among, is_per_host};
+use crate::cli::commands::init::inventory::{Host, Inventory, PORT_MAX};
 use crate::exit::Failure;
 use crate::flags::ConfigFile;
+use crate::flags::shared::{Kind, is_among, is_per_host};
 use crate::{MASTER, document};
 
 const CONFIG: &str = "master.toml";

@@ -25,10 +25,11 @@ use toml_edit::{DocumentMut, value};
 
 use super::access::Credential;
 use super::directory::Directory;
-use super::inventory::{Host, Kind};
+use super::inventory::Host;
 use crate::cli::client::{Client, decode};
 use crate::cli::output::{Output, print, print_data};
 use crate::exit::Failure;
+use crate::flags::shared::Kind;
 
 const SYSTEM_DIR: &str = "/etc/holdfast";
 const MASTER_PORT: u16 = 5050;

@@ -2,24 +2,21 @@
 //! settings change the `# shared` lines only in memory, so the file can be read-only.
 
 use std::io::Write as _;
-use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use durable::Draft;
-use edge::address::Address;
 use edge::settings::{LocalCopy, Start};
 use toml::Table;
 
-use super::configs::{self, Paths};
-use super::inventory::{Inventory, Kind};
-use super::{overlay, settings};
+use super::shared::{self, Kind};
+use super::{ConfigFile, Unchecked, overlay};
 use crate::exit::Failure;
-use crate::flags::{ConfigFile, Unchecked};
 use crate::{AGENT, MASTER, document};
 
-const MASTER_PORT: u16 = 5050;
+/// Returns the lines of `holdfast init` that a shared setting supersedes, for a `listen` address.
+pub(crate) type Generated = fn(Kind, &str) -> String;
 
 /// The input of one start.
 #[derive(Default)]
@@ -33,24 +30,24 @@ pub(crate) struct Prepared {
 
 impl Prepared {
     /// Applies a master's copy of the settings.
-    pub(crate) fn master(argv: &[String]) -> Result<Self, Failure> {
+    pub(crate) fn master(argv: &[String], generated: Generated) -> Result<Self, Failure> {
         let flags = MASTER.peek::<master::Flags>(argv, None)?;
         let mut new = Self { config: flags.config.clone(), ..Self::default() };
         if let Some(dir) = directory(flags.values.get("tls-cert")) {
             let issuer =
                 flags.values.get("issuer-dir").map_or_else(|| dir.join("issuer"), |it| path(it));
-            new.begin::<master::Flags>(Kind::Master, argv, &flags, [&issuer, &dir])?;
+            new.begin::<master::Flags>(Kind::Master, argv, &flags, [&issuer, &dir], generated)?;
         }
         Ok(new)
     }
 
     /// Updates an agent's copy of the settings, and applies it.
-    pub(crate) async fn agent(argv: &[String]) -> Result<Self, Failure> {
+    pub(crate) async fn agent(argv: &[String], generated: Generated) -> Result<Self, Failure> {
         let flags = AGENT.peek::<agent::Flags>(argv, None)?;
         let mut new = Self { config: flags.config.clone(), ..Self::default() };
         let Some(dir) = directory(flags.values.get("tls-cert")) else { return Ok(new) };
         let (parsed, _, notes) = AGENT.parse_text(argv, Some(&new.config))?;
-        match update(notes.config.as_deref(), &parsed).await {
+        match update(notes.config.as_deref(), &parsed, generated).await {
             Ok(Update::NotFollowed) => return Ok(new),
             Ok(Update::SameLines) => {}
             Ok(Update::NewLines { text, changes }) => {
@@ -63,7 +60,7 @@ impl Prepared {
                  {reason}"
             )),
         }
-        new.begin::<agent::Flags>(Kind::Agent, argv, &flags, [&dir, &dir])?;
+        new.begin::<agent::Flags>(Kind::Agent, argv, &flags, [&dir, &dir], generated)?;
         Ok(new)
     }
 
@@ -73,6 +70,7 @@ impl Prepared {
         argv: &[String],
         flags: &Unchecked,
         [copy_dir, own_dir]: [&Path; 2],
+        generated: Generated,
     ) -> Result<(), Failure> {
         let process = kind.process();
         let generated = generated(kind, flags.values.get("listen").map_or("", String::as_str));
@@ -106,27 +104,6 @@ fn directory(certificate: Option<&String>) -> Option<PathBuf> {
     Some(path(certificate?).parent()?.to_owned())
 }
 
-/// Returns the generated lines that a shared setting supersedes.
-fn generated(kind: Kind, listen: &str) -> String {
-    let listen = Address::parse_lenient(listen);
-    if kind == Kind::Master {
-        let zk = listen.map(|it| it.with_port(it.port.saturating_add(configs::ZK_PORT_OFFSET)));
-        let switches = [
-            "forward-to-leader",
-            "authenticate-frameworks",
-            "authenticate-agents",
-            "agent-timeout-spans-elections",
-        ];
-        let zk = zk.map(|it| format!("zk-listen = \"{it}\"\n")).unwrap_or_default();
-        return zk.replace("[::]", "0.0.0.0")
-            + &switches.map(|it| format!("{it} = true\n")).concat();
-    }
-    // Of the lines that can be shared, only the ports depend on the host.
-    let port = listen.map_or(MASTER_PORT, |it| it.port.saturating_sub(1));
-    let paths = Paths { files: String::new(), work_dir: String::new() };
-    configs::agent(&Inventory { port, ..Inventory::default() }, &Ipv4Addr::LOCALHOST.into(), &paths)
-}
-
 enum Update {
     /// The masters do not know the agent's certificate.
     NotFollowed,
@@ -138,11 +115,19 @@ enum Update {
 }
 
 /// Stores the masters' shared settings for the agent with this config file.
-pub(crate) async fn update_shared_settings(path: &str, flags: &agent::Flags) -> Result<(), String> {
-    update(Some(path), flags).await.map(drop)
+pub(crate) async fn update_shared_settings(
+    path: &str,
+    flags: &agent::Flags,
+    generated: Generated,
+) -> Result<(), String> {
+    update(Some(path), flags, generated).await.map(drop)
 }
 
-async fn update(config: Option<&str>, flags: &agent::Flags) -> Result<Update, String> {
+async fn update(
+    config: Option<&str>,
+    flags: &agent::Flags,
+    generated: Generated,
+) -> Result<Update, String> {
     let Some(fetched) = Box::pin(agent::fetch_shared_settings(flags)).await? else {
         return Ok(Update::NotFollowed);
     };
@@ -150,15 +135,19 @@ async fn update(config: Option<&str>, flags: &agent::Flags) -> Result<Update, St
         LocalCopy { version: 0, flags: overlay }.write(&dir)?;
     }
     let Some((path, shared)) = config.zip(fetched.toml) else { return Ok(Update::SameLines) };
-    write_lines(path, &flags.listen, settings::check(Kind::Agent, document::toml(&shared)?)?)
+    write_lines(
+        path,
+        &generated(Kind::Agent, &flags.listen),
+        shared::check(Kind::Agent, document::toml(&shared)?)?,
+    )
 }
 
 /// Writes the flags of `holdfast init` into the config file of a joined agent.
-fn write_lines(path: &str, listen: &str, shared: Table) -> Result<Update, String> {
+fn write_lines(path: &str, generated: &str, shared: Table) -> Result<Update, String> {
     let old = edge::input::read_file(path).map_err(|error| format!("{path}: {error}"))?;
     let mut config = ConfigFile::parse(&old)?;
     let before = std::mem::replace(&mut config.shared, shared);
-    let text = config.render(AGENT, &generated(Kind::Agent, listen));
+    let text = config.render(AGENT, generated);
     if text == old {
         return Ok(Update::SameLines);
     }
@@ -172,7 +161,7 @@ fn write_lines(path: &str, listen: &str, shared: Table) -> Result<Update, String
         AGENT.parse_alone::<agent::Flags>(&argv).map_err(std::io::Error::other)?;
         draft.commit()
     };
-    let changes = settings::differences(&before, &ConfigFile::parse(&text)?.shared);
+    let changes = shared::differences(&before, &ConfigFile::parse(&text)?.shared);
     write().map_err(|error| format!("{path}: {error}"))?;
     Ok(Update::NewLines { text, changes })
 }

@@ -7,10 +7,9 @@ use master::config::{FlagParser, InitFiles};
 use master::state::cluster::settings::SharedFlags;
 use toml::{Table, Value};
 
-use super::inventory::Kind;
-use super::settings::{self, definition, is_among, is_per_host};
+use super::shared::{self, Kind, definition, is_among, is_per_host};
+use super::{ConfigFile, to_arg_values};
 use crate::document;
-use crate::flags::{ConfigFile, to_arg_values};
 
 pub(crate) const FLAG_PARSER: FlagParser = FlagParser { list, check };
 
@@ -69,7 +68,7 @@ fn check(
             let mut table = initial(kind, files)?;
             apply(&mut table, current);
             apply(&mut table, &change);
-            settings::check(kind, table)?;
+            shared::check(kind, table)?;
         }
         Ok(change)
     };
@@ -135,7 +134,7 @@ pub(crate) fn parse_flags(master: &[String], agent: &[String]) -> Result<SharedF
     let of = |kind, flags: &[String]| {
         let command = definition(kind);
         let parse =
-            |it: &String| settings::parse_flag(kind, &command, it).map(|it| (it.0, Some(it.1)));
+            |it: &String| shared::parse_flag(kind, &command, it).map(|it| (it.0, Some(it.1)));
         canonical(kind, flags.iter().map(parse).collect::<Result<Vec<_>, _>>()?)
     };
     Ok(SharedFlags { master: of(Kind::Master, master)?, agent: of(Kind::Agent, agent)? })
