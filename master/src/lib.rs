@@ -12,6 +12,7 @@
 //! - [`keyring`]: the key file, and the encryption of secrets
 //! - [`offline`]: backup, recovery and dumps of a stopped master
 //! - `authorities`: renews this master's certificates, and rotates their authorities
+//! - `background`: the tasks that run beside the API
 //! - `diagnostics`: the faults that only the leader can see
 //! - `schedulers`: the frameworks that are down, or whose subscription is refused
 //! - `fitness`: tests whether each master could lead
@@ -19,6 +20,7 @@
 //! - `process`: threads, startup wiring and `--join`
 
 mod authorities;
+mod background;
 pub mod config;
 mod diagnostics;
 mod fitness;
@@ -40,7 +42,6 @@ use futures::future::BoxFuture;
 pub use master_leader::{allocator, jobs, state};
 pub use master_replica::{history, leader, machine};
 pub use master_services as services;
-use parking_lot::Mutex;
 use raft::adapter::env::TlsNetwork;
 use raft::{Leadership, Node, StartError};
 use thiserror::Error;
@@ -52,10 +53,9 @@ use tokio::task::JoinSet;
 use self::api::zk;
 use self::process::acl_sync;
 use self::process::join;
-use crate::api::{Runtimes, Server, dns};
+use crate::api::{App, Runtimes, Server, dns};
 use crate::config::Address;
 pub use crate::config::{Config, ConfigError, Flags};
-use crate::diagnostics::SnapshotReport;
 use crate::leader::Handle;
 use crate::machine::Replica;
 pub use crate::metrics::process::DROPPED_LOG_LINES;
@@ -162,33 +162,25 @@ async fn serve(config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
         return Err(RunError::System(error));
     }
 
-    let mut background = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for identity in [&config.identities.public, &config.identities.peer].into_iter().flatten() {
-        background.spawn(identity.clone().renew());
+        tasks.spawn(identity.clone().renew());
     }
     api::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
     let principals = config.authenticator.principals().clone();
     principals.replace(&handle.accounts().borrow());
-    background.spawn(acl_sync::watch_principals(handle.clone(), principals));
-    background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
-    background.spawn(handle.clone().run_membership_worker());
-    background.spawn(handle.clone().watch_loop());
-    background.spawn(fitness::port::watch(node.clone()));
-    background.spawn(process::lookups::run(node.clone()));
-    background.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));
-    let service = service(&handle, &config).with_ui(ui);
-    background.spawn(service.watch_keys());
+    tasks.spawn(acl_sync::watch_principals(handle.clone(), principals));
+    tasks.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
+    tasks.spawn(handle.clone().run_membership_worker());
+    tasks.spawn(handle.clone().watch_loop());
+    tasks.spawn(fitness::port::watch(node.clone()));
+    tasks.spawn(process::lookups::run(node.clone()));
+    tasks.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));
+    let app = Arc::new(App::new(handle.clone(), Arc::clone(&config)));
+    let service = service(&app).with_ui(ui);
     config.start.confirm().await;
-    background.spawn(service.watch_settings());
-    background.spawn(service.watch_certificates());
-    background.spawn(service.watch_fitness());
-    background.spawn(service.watch_elections());
-    background.spawn(service.watch_drills());
-    background.spawn(service.schedule_services());
-    background.spawn(keep_backups(handle.clone(), Arc::clone(&config), service.snapshot_report()));
-    if config.audit_bytes > 0 {
-        background.spawn(service.flush_audit_buffer());
-    }
+    background::start(&app, &mut tasks);
+    tasks.spawn(keep_backups(app));
     let threads = Runtimes { leader: leader.runtime().clone(), general: Runtime::current() };
     let server = Server::start(listener, config.identities.public.clone(), service, threads);
     let zk_tls = config.identities.public.clone().filter(|_| config.identities.zk_uses_tls);
@@ -219,7 +211,9 @@ async fn serve(config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
 }
 
 /// Runs the schedule of backups, and records which cluster's backups belong to this host.
-async fn keep_backups(handle: Handle, config: Arc<Config>, report: Arc<Mutex<SnapshotReport>>) {
+async fn keep_backups(app: Arc<App>) {
+    let (handle, config) = (app.handle.clone(), Arc::clone(&app.config));
+    let report = &app.snapshots;
     let (node, own) = (handle.node().clone(), config.identities.clone());
     let record = async {
         let id = loop {
@@ -235,7 +229,7 @@ async fn keep_backups(handle: Handle, config: Arc<Config>, report: Arc<Mutex<Sna
             Err(error) => tracing::warn!(%error, "cannot record the cluster's id in --issuer-dir"),
         }
     };
-    tokio::join!(record, process::snapshots::run(handle, config, Arc::clone(&report)));
+    tokio::join!(record, process::snapshots::run(handle, config, Arc::clone(report)));
 }
 
 /// Runs before the first connection, because the certificates may have expired meanwhile.

@@ -15,11 +15,11 @@ const LAYERS: [(&str, &str); 17] = [
     (
         "master/src",
         "keyring authorities config restore_report diagnostics schedulers fitness metrics api \
-         process offline",
+         background process offline",
     ),
     (
         "master/src/api",
-        "dns request render app write join drills scheduler unversioned extension moves advice \
+        "dns request render app write join drills scheduler unversioned resources cluster moves advice \
          healing services repeat diagnostics operator search grpc zk server",
     ),
     ("master/replica/src", "history machine leader"),

@@ -1,4 +1,4 @@
-//! The scheduler of services, as a pure core. `master/src/api/scheduler/services/` runs it on the
+//! The scheduler of services, as a pure core. `master/src/background/services/` runs it on the
 //! leader, as one ordinary framework per service. See docs/services/services.md.
 //!
 //! A pass derives a service's instances from the replicated state and returns the next steps. The

@@ -42,28 +42,28 @@ const BUDGET_BYTES: usize = 640 << 20;
 
 /// The state shared by all request handlers.
 pub(crate) struct App {
-    pub(super) handle: Handle,
-    pub(super) config: Arc<Config>,
+    pub(crate) handle: Handle,
+    pub(crate) config: Arc<Config>,
     /// `None` unless the cluster is self-managed.
-    pub(super) authorities: Option<Arc<authorities::Manager>>,
+    pub(crate) authorities: Option<Arc<authorities::Manager>>,
     pub(super) budget: Arc<Budget>,
     pub(super) pacing: Pacing,
     pub(super) leader_watch: LeaderWatch,
     pub(super) forwarder: Forwarder,
-    pub(super) elections: Elections,
-    pub(super) fitness: Monitor,
+    pub(crate) elections: Elections,
+    pub(crate) fitness: Monitor,
     /// The last term in which this master was ready for a drill's fault.
-    pub(super) settled_term: Mutex<Option<Term>>,
+    pub(crate) settled_term: Mutex<Option<Term>>,
     pub(super) counters: Counters,
     pub(super) feed: Feed,
-    pub(super) services: ServiceReports,
+    pub(crate) services: ServiceReports,
     pub(super) refused_subscriptions: Mutex<Refusals>,
-    pub(super) audit_buffer: Arc<AuditBuffer>,
+    pub(crate) audit_buffer: Arc<AuditBuffer>,
     pub(super) catalog: Arc<tokio::sync::Mutex<Catalog>>,
     pub(super) tickets: Tickets,
     pub(crate) returns: Arc<Returns>,
     pub(super) settings: SettingsState,
-    pub(super) snapshots: Arc<Mutex<SnapshotReport>>,
+    pub(crate) snapshots: Arc<Mutex<SnapshotReport>>,
     pub(super) started: Instant,
     /// Read at the start, so that a scrape never waits for the disk.
     pub(super) has_lost_members: bool,
@@ -82,12 +82,12 @@ pub(super) struct SettingsState {
 
 /// The link between the scheduler of services and the request handlers.
 #[derive(Default)]
-pub(super) struct ServiceReports {
+pub(crate) struct ServiceReports {
     /// The scheduler's memory of each service after its last pass.
-    pub(super) memories: Mutex<BTreeMap<String, Arc<Memory>>>,
-    pub(super) counts: Mutex<ServiceCounts>,
+    pub(crate) memories: Mutex<BTreeMap<String, Arc<Memory>>>,
+    pub(crate) counts: Mutex<ServiceCounts>,
     /// Wakes the scheduler after a request.
-    pub(super) changed: Notify,
+    pub(crate) changed: Notify,
 }
 
 impl App {
@@ -161,7 +161,7 @@ impl App {
     }
 
     /// Describes the certificate of each listener that uses TLS.
-    pub(super) fn certificates(&self) -> Vec<schema::Certificate> {
+    pub(crate) fn certificates(&self) -> Vec<schema::Certificate> {
         let Config { id, identities, advertise, .. } = &*self.config;
         let own = self.handle.members().into_iter().find(|member| member.id == *id);
         let listeners = [
@@ -180,12 +180,12 @@ impl App {
     }
 
     /// Reads the keys for secrets.
-    pub(super) async fn keyring(&self) -> Keyring {
+    pub(crate) async fn keyring(&self) -> Keyring {
         Keyring::load(self.config.secrets_key.as_ref()).await
     }
 
     /// Checks this master's keys against its own copy of the state.
-    pub(super) async fn secret_keys(&self) -> schema::SecretKeys {
+    pub(crate) async fn secret_keys(&self) -> schema::SecretKeys {
         let (keys, view) = (self.keyring().await, self.handle.view(Consistency::Stale).await);
         let mut secrets = view.iter().flat_map(|view| view.state.secrets().versions()).peekable();
         let needs_keys = self.config.secrets_key.is_some() || secrets.peek().is_some();

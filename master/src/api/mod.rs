@@ -5,9 +5,10 @@
 //! Endpoints:
 //!
 //! - `operator/`: the Mesos v1 operator API
-//! - `scheduler/`: the Mesos v1 scheduler API, and the driver of the built-in scheduler
+//! - `scheduler/`: the Mesos v1 scheduler API
 //! - `unversioned/`: `/state`, `/slaves`, `/reserve` and the other unversioned endpoints
-//! - `extension/`: endpoints that Mesos does not have
+//! - `resources/`: Holdfast's own endpoints for agents, reservations and volumes
+//! - `cluster/`: members, settings, access, backups and upgrades of the cluster itself
 //! - `search/`: search, sorting and paging
 //! - `services/`: the endpoints of services and drains
 //! - `moves.rs`: moves of volumes and of the instances of services
@@ -28,48 +29,47 @@
 //! - `app.rs`: the state that all handlers share
 //! - `write/`: admission and execution of mutating calls
 //!
-//! Above them, `server/` has the listener, connections and the choice of runtime.
+//! Above them, `server/` has the listener, connections and the choice of runtime. Work that no
+//! request starts is in `crate::background`.
 
 pub(crate) mod advice;
 mod app;
+pub(crate) mod cluster;
 mod diagnostics;
 pub(crate) mod dns;
 mod drills;
-mod extension;
 pub mod grpc;
 mod healing;
 mod join;
 mod moves;
 mod operator;
-mod render;
+pub(crate) mod render;
 mod repeat;
-mod request;
-mod scheduler;
+pub(crate) mod request;
+mod resources;
+pub(crate) mod scheduler;
 mod search;
 mod server;
 mod services;
 mod unversioned;
-mod write;
+pub(crate) mod write;
 pub(crate) mod zk;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ::resources::types::id::Term;
 use axum::response::Response;
 use edge::capacity::Footprint;
 use http::HeaderName;
 use proto::convert::agent::TERM;
-use resources::types::id::Term;
 use schema::routes::{Realm, Route, ServedBy};
 
 use crate::auth;
 use crate::leader::Consistency;
 
-use self::extension::acls::{principals, teams};
-use self::extension::{
-    acls, agents, audit, inventory, operations, overview, purges, reconcile, servers, snapshot,
-    transaction,
-};
+use self::cluster::acls::{principals, teams};
+use self::cluster::{acls, audit, overview, servers, settings, snapshot, status, upgrade};
 use self::operator::{agent_commands, maintenance, process, quota, teardown, weights};
 use self::render::offers::Offers;
 use self::render::read_context::{OwnedReadContext, ReadContext};
@@ -79,6 +79,9 @@ use self::request::error::{ApiError, ErrorFormat};
 use self::request::redirect::LeaderLocation;
 use self::request::route::{self, Entry, MemberCall, Mesos, Target};
 use self::request::{ApiRequest, forward, staleness};
+use self::resources::{
+    agents, desired, inventory, operations, purges, reconcile, tasks, transaction,
+};
 use self::services::backups;
 use self::services::write::Change;
 use self::services::{drains, secrets};
@@ -86,8 +89,8 @@ use self::unversioned::{forms, read};
 use self::write::execute;
 
 pub(crate) use self::app::App;
-pub(crate) use self::extension::acls::apply_acls;
-pub(crate) use self::extension::audit::audit_range;
+pub(crate) use self::cluster::acls::apply_acls;
+pub(crate) use self::cluster::audit::audit_range;
 pub(crate) use self::server::service::Service;
 pub use self::server::web::{LocalApi, WebUi};
 pub(crate) use self::server::{Runtimes, Server, bind, serve_stream};
@@ -238,7 +241,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
             reader.state(&|it| snapshot::restore_status(app, it.view, request)).await
         }
         Route::DecideRestore => snapshot::decide_restore(app, request).await,
-        Route::GetServer => agents::server(app, request),
+        Route::GetServer => status::server(app, request),
         Route::ListCertificates => {
             let mut all = app.certificates();
             all.extend(join::issuer::describe(&app.config.identities).await);
@@ -250,16 +253,16 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         }
         Route::ListElections => respond::json(request, &app.elections.list(&app.handle)),
         Route::GetFitness => servers::fitness(app, request).await,
-        Route::GetSettings => Box::pin(extension::settings::show(app, request)).await,
-        Route::ListSharedSettings => Box::pin(extension::settings::list(app, request)).await,
-        Route::ChangeSharedSettings => Box::pin(extension::settings::change(app, request)).await,
+        Route::GetSettings => Box::pin(settings::show(app, request)).await,
+        Route::ListSharedSettings => Box::pin(settings::list(app, request)).await,
+        Route::ChangeSharedSettings => Box::pin(settings::change(app, request)).await,
         Route::ListServers => servers::list(app, request),
         Route::AddServer => servers::change(app, request, MemberCall::Add).await,
         Route::PromoteServer => servers::change(app, request, MemberCall::Promote).await,
         Route::RemoveServer => servers::change(app, request, MemberCall::Remove).await,
         Route::ReplaceServer => servers::change(app, request, MemberCall::Replace).await,
         Route::TransferLeader => servers::change(app, request, MemberCall::TransferLeader).await,
-        Route::FinishUpgrade => Box::pin(extension::upgrade::finish(app, request)).await,
+        Route::FinishUpgrade => Box::pin(upgrade::finish(app, request)).await,
         Route::GetDrill => reader.state(&|it| drills::show(app, it.view, request)).await,
         Route::StepDrill => Box::pin(drills::step(app, request)).await,
         Route::ListDrillInstances => {
@@ -277,7 +280,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::Heal => Box::pin(healing::step(app, request)).await,
         Route::PauseHealing => Box::pin(healing::pause(app, request)).await,
         Route::SetAgentPrincipal => agent_commands::set_principal(app, request, id).await,
-        Route::KillTask => extension::tasks::kill(app, request).await,
+        Route::KillTask => tasks::kill(app, request).await,
         Route::ListTokens => {
             reader.state(&|it| join::tokens::list(app, &it.view.state, request)).await
         }
@@ -293,7 +296,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::GetAuthorities => join::hosts::authorities(app, request).await,
         Route::JoinAgent => Box::pin(join::hosts::join(app, request)).await,
         Route::RenewCertificate => Box::pin(join::hosts::renew(app, request)).await,
-        Route::GetAgentSettings => Box::pin(extension::settings::for_agent(app, request)).await,
+        Route::GetAgentSettings => Box::pin(settings::for_agent(app, request)).await,
         Route::ListReservations => {
             inventory::reservations(app, request, request.consistency()?).await
         }
@@ -301,8 +304,8 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::IssueVolumeTicket => write::volume_tickets::issue(app, request).await,
         Route::RedeemVolumeTicket => write::volume_tickets::redeem(app, request).await,
         Route::ApplyTransaction => transaction::call(app, request).await,
-        Route::ApplyState => Box::pin(extension::desired::call(app, request)).await,
-        Route::ExportState => Box::pin(extension::desired::export(app, request)).await,
+        Route::ApplyState => Box::pin(desired::call(app, request)).await,
+        Route::ExportState => Box::pin(desired::export(app, request)).await,
         Route::GetTransaction => {
             reader.state(&|it| transaction::get(app, it.view, request, id)).await
         }

@@ -13,7 +13,7 @@ use crate::api::{App, Service};
 use crate::config::Config;
 use crate::leader::{Handle, MasterIdentity, WallClock};
 use crate::machine::Replica;
-use crate::{api, leader};
+use crate::{api, background, leader};
 
 /// A master's external dependencies, which a simulation replaces.
 #[derive(Clone)]
@@ -61,8 +61,9 @@ impl Master {
             Handle::start_wrapped(node.clone(), leader_config(&config, world.wall), wrap_loop);
         tokio::spawn(handle.clone().watch_loop());
         tokio::spawn(handle.clone().run_membership_worker());
-        let service = service(&handle, &Arc::new(config));
-        tokio::spawn(service.schedule_services());
+        let app = Arc::new(App::new(handle.clone(), Arc::new(config)));
+        let service = service(&app);
+        tokio::spawn(background::services::run(app));
         Ok(Self { node, handle, service })
     }
 
@@ -110,11 +111,10 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
 }
 
 /// Builds the service for the public port.
-pub(crate) fn service(handle: &Handle, config: &Arc<Config>) -> Service {
-    let app = App::new(handle.clone(), Arc::clone(config));
-    let returns = Arc::clone(&app.returns);
-    let agents = agent::AgentGrpcService::new(handle.clone(), config, app.audit_buffer(), returns);
-    Service::new(Arc::new(app), agents)
+pub(crate) fn service(app: &Arc<App>) -> Service {
+    let (handle, returns) = (app.handle.clone(), Arc::clone(&app.returns));
+    let agents = agent::AgentGrpcService::new(handle, &app.config, app.audit_buffer(), returns);
+    Service::new(Arc::clone(app), agents)
 }
 
 /// Builds the leader's configuration.

@@ -4,8 +4,8 @@ use agent_protocol::transfer::JobId;
 use schema::{Action, FailedDisk, Remedy, RemedyTopic, Step};
 
 use super::{Adviser, Affected, REMEDIES_MAX};
-use crate::api::extension::reconcile;
 use crate::api::moves::obstacle;
+use crate::api::resources::reconcile;
 use crate::diagnostics::wall_time;
 use crate::services::advice::manual::{follow_restore, remount_disk, repair_disk};
 use crate::services::reason::Reason;

@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
 use crate::api::app::App;
-use crate::api::scheduler::services::extras;
+use crate::api::render::task_contents;
 use crate::auth::Viewer;
 use crate::diagnostics::hidden_dependencies;
 use crate::leader::{Consistency, View};
@@ -120,8 +120,8 @@ fn restore_inputs(
     let rendered = context.render_for_restore(job.index, &hidden.into_iter().cloned().collect());
     Some(rendered.map(|it| SecretsResponse {
         values: BTreeMap::new(),
-        environment: extras::variables(&it.env, Content::plain),
-        files: extras::files(&it),
+        environment: task_contents::variables(&it.env, Content::plain),
+        files: task_contents::files(&it),
     }))
 }
 

@@ -28,7 +28,6 @@ use proto::mesos::v1::master::call::Type;
 use proto::mesos::v1::master::{self, Call};
 
 use super::app::App;
-use super::extension::{explain, leases, safeguard};
 use super::render::offers::Offers;
 use super::render::read_context::ReadContext;
 use super::render::respond::or_done;
@@ -40,6 +39,7 @@ use super::request::options::Options;
 use super::request::redirect::LeaderLocation;
 use super::request::route::MachineMode;
 use super::request::{ApiRequest, negotiate};
+use super::resources::{explain, leases, safeguard};
 use super::unversioned::read;
 use super::write::{execute, rules};
 use crate::leader::{Consistency, View};

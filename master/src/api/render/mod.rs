@@ -13,6 +13,7 @@
 //! - `feed/`: the encoded events that all subscribers share
 //! - `records.rs`: RecordIO records and their responses
 //! - `absences.rs`: the reason why an agent does not serve
+//! - `task_contents.rs`: the files and variables of a service's tasks
 //! - `capabilities.rs`: the capabilities of masters and agents
 
 pub(super) mod absences;
@@ -27,6 +28,7 @@ pub(super) mod respond;
 pub(super) mod roles;
 pub(super) mod selection;
 pub(super) mod streamed_body;
+pub(crate) mod task_contents;
 pub(super) mod unversioned;
 pub(super) mod usage;
 pub(super) mod v1_messages;

@@ -2,13 +2,13 @@
 //! hears from a leader which stall made it give way.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use raft::Stage;
 use schema::{Election, build};
 
-use crate::leader::{Handle, Leadership};
+use crate::leader::Handle;
 use crate::state::cluster::elections::ELECTIONS_MAX;
 use crate::state::values::ElectionCause;
 
@@ -46,37 +46,8 @@ impl Elections {
         all.into_values().rev().take(ELECTIONS_MAX).collect()
     }
 
-    /// Records elections until the master stops.
-    pub(crate) async fn watch(&self, handle: &Handle) {
-        let mut changes = handle.leadership_changes();
-        let (mut previous, mut lost_at) = (Leadership::Unknown, None::<Instant>);
-        loop {
-            let current = changes.borrow_and_update().clone();
-            let gap = lost_at.map(|at| at.elapsed());
-            lost_at = match (&previous, &current) {
-                (_, Leadership::Leading { term }) => {
-                    self.record(term.0, handle.identity().id.0, gap);
-                    None
-                }
-                (_, Leadership::Following { term, master_id, .. }) => {
-                    self.record(term.0, master_id.0, gap);
-                    None
-                }
-                // The outage began with the leader's last message, not when it was detected.
-                (Leadership::Following { .. }, Leadership::Unknown) => {
-                    Instant::now().checked_sub(handle.status().staleness.unwrap_or_default())
-                }
-                (Leadership::Leading { .. }, Leadership::Unknown) => Some(Instant::now()),
-                (Leadership::Unknown, Leadership::Unknown) => lost_at,
-            };
-            previous = current;
-            if changes.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    fn record(&self, term: u64, leader: u64, gap: Option<Duration>) {
+    /// Adds an election, with the time for which this master knew no leader.
+    pub(crate) fn record(&self, term: u64, leader: u64, gap: Option<Duration>) {
         let mut elections = self.0.lock();
         if elections.front().is_none_or(|last| last.term < term) {
             let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -17,7 +17,7 @@
 
 pub(super) mod audit_buffer;
 pub(super) mod call_kind;
-pub(super) mod elections;
+pub(crate) mod elections;
 pub(super) mod error;
 pub(super) mod forward;
 pub(super) mod negotiate;

@@ -377,7 +377,7 @@ impl AcceptValidator<'_> {
 }
 
 /// Checks that a principal may run processes as a user.
-pub(super) fn may_run(
+pub(crate) fn may_run(
     authorizer: &Authorizer,
     admits_root: bool,
     principal: Option<&Principal>,

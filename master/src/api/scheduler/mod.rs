@@ -7,18 +7,16 @@
 //! - `subscribe.rs`, `encode/`: the event stream
 //! - `calls.rs`, `accept.rs`: all other calls
 //! - `outdated.rs`: task fields that need an upgraded agent
-//! - `services/`: the driver of the built-in scheduler, which makes the same calls in process
 //! - `v0/`: the adapter for libmesos' scheduler driver
 
-pub(super) mod accept;
+pub(crate) mod accept;
 mod calls;
 mod decode;
 mod encode;
-pub(super) mod framework;
+pub(crate) mod framework;
 mod outdated;
 mod patterns;
-pub(super) mod services;
-pub(super) mod subscribe;
+pub(crate) mod subscribe;
 pub(super) mod v0;
 
 use axum::body::Body;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::query::Query;
 use crate::api::app::App;
-use crate::api::extension::audit::{authorize, entries_of, read_error};
+use crate::api::cluster::audit::{authorize, entries_of, read_error};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 

@@ -12,11 +12,11 @@ use schema::SearchPage;
 
 use super::capacity::Amounts;
 use super::query::{Field, Query, Row};
-use crate::api::extension::operations::is_drill;
 use crate::api::render::absences;
 use crate::api::render::read_context::ReadContext;
 use crate::api::render::unversioned::seconds;
 use crate::api::request::error::ApiError;
+use crate::api::resources::operations::is_drill;
 use crate::leader::View;
 use crate::state::Agent;
 use crate::state::operations::{self, OperationRecord};

@@ -27,14 +27,12 @@ use crate::api::grpc::principals::{self, PrincipalGrpcService};
 use crate::api::grpc::reflection;
 use crate::api::grpc::secrets::SecretGrpcService;
 use crate::api::request::ApiRequest;
-use crate::api::request::audit_buffer;
 use crate::api::request::error::{ApiError, ErrorFormat};
 use crate::api::request::forward::source::Peer;
 use crate::api::request::redirect::LeaderLocation;
 use crate::api::scheduler::v0::Drivers;
 use crate::api::{finish, handle_request};
 use crate::auth::Revocation;
-use crate::diagnostics::SnapshotReport;
 use crate::state::command::SourceAddr;
 
 /// A request for secrets has two ids, and is decoded before its caller is known.
@@ -72,57 +70,6 @@ impl Service {
 
     pub(crate) fn with_ui(self, ui: Option<WebUi>) -> Self {
         Self { ui, ..self }
-    }
-
-    /// Returns the task that watches the failovers of live drills.
-    pub(crate) fn watch_drills(&self) -> impl Future<Output = ()> + Send + use<> {
-        let app = Arc::clone(&self.app);
-        async move {
-            let on_settled = |term| *app.settled_term.lock() = Some(term);
-            app.handle.watch_successions(on_settled).await;
-        }
-    }
-
-    /// Returns the task that tests whether this master could lead.
-    pub(crate) fn watch_fitness(&self) -> impl Future<Output = ()> + Send + use<> {
-        crate::api::extension::servers::watch_fitness(Arc::clone(&self.app))
-    }
-
-    /// Returns the task that renews this master's certificates.
-    pub(crate) fn watch_certificates(&self) -> impl Future<Output = ()> + Send + use<> {
-        let task = self.app.authorities.clone().map(|it| it.run(self.app.handle.clone()));
-        futures::FutureExt::map(futures::future::OptionFuture::from(task), drop)
-    }
-
-    /// Returns the task that keeps this master's copy of the shared settings.
-    pub(crate) fn watch_settings(&self) -> impl Future<Output = ()> + Send + use<> {
-        crate::api::extension::settings::watch(Arc::clone(&self.app))
-    }
-
-    /// Returns the task that records elections.
-    pub(crate) fn watch_elections(&self) -> impl Future<Output = ()> + Send + use<> {
-        let app = Arc::clone(&self.app);
-        async move { app.elections.watch(&app.handle).await }
-    }
-
-    /// Returns the task that logs a missing or wrong key for secrets.
-    pub(crate) fn watch_keys(&self) -> impl Future<Output = ()> + Send + use<> {
-        crate::api::services::secrets::watch_keys(Arc::clone(&self.app))
-    }
-
-    /// Returns the task that flushes the audit buffer to the log. It never completes.
-    pub(crate) fn flush_audit_buffer(&self) -> impl Future<Output = ()> + Send + use<> {
-        audit_buffer::flush_periodically(self.app.audit_buffer(), self.app.handle.clone())
-    }
-
-    /// Returns the task that schedules services while this master leads.
-    pub(crate) fn schedule_services(&self) -> impl Future<Output = ()> + Send + use<> {
-        crate::api::scheduler::services::run(Arc::clone(&self.app))
-    }
-
-    /// Returns the report of scheduled backups that the status and the metrics read.
-    pub(crate) fn snapshot_report(&self) -> Arc<parking_lot::Mutex<SnapshotReport>> {
-        Arc::clone(&self.app.snapshots)
     }
 
     /// Returns whether connections may move to the leader's runtime.

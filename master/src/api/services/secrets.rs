@@ -1,9 +1,6 @@
 //! The endpoints of secrets. A value is encrypted here, before it becomes part of a command, and
 //! no error quotes the request's body.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use resources::types::role::Role;
@@ -17,7 +14,6 @@ use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::Action;
-use crate::keyring::NeededKeys;
 use crate::leader::{Consistency, View};
 use crate::state::State;
 use crate::state::command::{Code, CommandKind, Rejection, level};
@@ -27,7 +23,6 @@ use crate::state::services::secrets::{SecretCommand, SecretId, SecretRefusal, VA
 
 /// The number of values in one command of a rotation, so that it fits a log entry.
 const REKEY_BATCH: usize = 8;
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
     let (viewer, users) = (app.viewer(request), view.state.secret_users());
@@ -209,48 +204,4 @@ fn authorize_users(
 fn key_error(app: &App, request: &ApiRequest, id: &SecretId, reason: String) -> ApiError {
     let rejection = Rejection::Secret { id: id.clone(), refusal: SecretRefusal::Key(reason) };
     ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
-}
-
-pub(crate) async fn watch_keys(app: Arc<App>) {
-    tokio::join!(save_needed_keys(&app), log_key_errors(&app));
-}
-
-/// Keeps a self-managed master's copy of the needed keys up to date.
-async fn save_needed_keys(app: &App) {
-    let path = app.config.secrets_key.as_ref();
-    let Some(path) = path.filter(|_| app.config.identities.is_self_managed) else { return };
-    let (mut copy, mut known, mut log_end) = (NeededKeys::default(), None, None);
-    loop {
-        let status = app.handle.status();
-        if let Ok(view) = app.handle.view(Consistency::Stale).await {
-            // The end of the log is from the last round, so that steady writes cannot keep the
-            // state behind it forever.
-            let is_current = status.has_caught_up
-                && view.state.leader().is_some()
-                && log_end.is_some_and(|end| view.applied >= end);
-            let needed = view.state.encrypted_values().map(|(_, it)| it.key_id.clone()).collect();
-            let error = copy.update(path, needed, is_current).await.err();
-            if let Some(error) = error.as_ref().filter(|_| error != known) {
-                tracing::error!("cannot update the copy of the secrets' keys: {error}");
-            }
-            known = error;
-        }
-        log_end = status.last_log;
-        tokio::time::sleep(CHECK_INTERVAL).await;
-    }
-}
-
-/// Logs a missing or wrong key. A follower would otherwise notice only when it leads.
-async fn log_key_errors(app: &App) {
-    let mut known = None;
-    loop {
-        let error = app.secret_keys().await.error;
-        match &error {
-            _ if error == known => {}
-            Some(error) => tracing::error!("cannot decrypt secrets: {error}"),
-            None => tracing::info!("secrets can be decrypted again"),
-        }
-        known = error;
-        tokio::time::sleep(CHECK_INTERVAL).await;
-    }
 }

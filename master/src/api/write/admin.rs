@@ -14,6 +14,7 @@ use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, RejectionError, UNKNOWN_AGENT};
 use crate::api::request::options::{Options, RunMode};
+use crate::auth;
 use crate::leader::{Consistency, Mutation, Request};
 use crate::state;
 use crate::state::command::CommandKind;
@@ -85,4 +86,13 @@ pub(crate) fn to_mesos_error(kind: &CommandKind, failure: ApiError) -> ApiError 
 /// Returns the 404 for an unknown agent.
 pub(crate) fn agent_not_found() -> ApiError {
     ApiError::missing(schema::ErrorReason::AgentNotFound, UNKNOWN_AGENT.to_owned())
+}
+
+/// Checks that the caller may see and decide a restore of the masters.
+pub(crate) fn authorize_restore(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
+    let principal = request.principal.as_ref();
+    if app.config.authorizer.may(principal, auth::Action::ManageServers, None) {
+        return Ok(());
+    }
+    Err(auth::Forbidden::of(principal, "manage", "a restore of the masters").into())
 }

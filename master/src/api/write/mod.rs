@@ -25,6 +25,6 @@ use agent_protocol::transfer::Secret;
 use raft::adapter::runtime::random;
 
 /// Returns the secret with which the two agents of a new move authenticate its copy.
-pub(super) fn fresh_secret() -> Secret {
+pub(crate) fn fresh_secret() -> Secret {
     Secret(format!("{:016x}{:016x}", random(), random()))
 }

@@ -13,9 +13,9 @@ use proto::holdfast::operator::{Accepted, Call, Operation, Refused, TransactionA
 use proto::mesos::v1::offer;
 use resources::types::id::AgentId;
 
-use crate::api::extension::transaction;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode, Wait};
+use crate::api::resources::transaction;
 use crate::api::write::admission::AgentOperation;
 use crate::api::write::execute::Outcome;
 use crate::state;

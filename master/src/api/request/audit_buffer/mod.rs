@@ -9,9 +9,8 @@ mod queue;
 mod warnings;
 
 use std::fmt::Display;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use edge::form;
 use http::header::AUTHORIZATION;
@@ -34,8 +33,6 @@ use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr, l
 
 /// The call name of a transaction in the audit log.
 pub(crate) const TRANSACTION: &str = "TRANSACTION";
-/// The minimum time between flushes.
-const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// Recorded texts are truncated to this length.
 const TEXT_BYTES_MAX: usize = 200;
 /// The maximum number of consumed, and of produced, resources recorded per request.
@@ -194,18 +191,16 @@ impl AuditBuffer {
     }
 }
 
-/// Periodically proposes the buffered requests, through the leader if this is a follower. Never
-/// returns.
-pub(crate) async fn flush_periodically(buffer: Arc<AuditBuffer>, handle: Handle) {
-    let queue = &buffer.queue;
-    loop {
-        tokio::time::sleep(FLUSH_INTERVAL).await;
+impl AuditBuffer {
+    /// Proposes the buffered requests, through the leader if this is a follower.
+    pub(crate) async fn flush(&self, handle: &Handle) {
+        let queue = &self.queue;
         handle.take_relayed().for_each(|kind| queue.lock().add_all(kind));
         let level = handle.level();
         if level < level::SECURITY {
-            continue;
+            return;
         }
-        let Some(kind) = queue.lock().take(level) else { continue };
+        let Some(kind) = queue.lock().take(level) else { return };
         // Requeue on failure: a duplicate record is better than a lost one.
         if let Err(error) = handle.propose_or_relay(kind.clone()).await {
             tracing::debug!(%error, "cannot flush the audit buffer; will retry");

@@ -18,7 +18,7 @@ use tokio::sync::mpsc::Receiver;
 
 use super::{extras, wire};
 use crate::allocator::types::REFUSE_DEFAULT;
-use crate::api::app::App;
+use crate::api::App;
 use crate::api::scheduler::accept::validate_accept;
 use crate::api::scheduler::framework::{self, Defaults, FrameworkDescription};
 use crate::api::scheduler::subscribe::fresh_stream_id;

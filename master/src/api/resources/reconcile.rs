@@ -208,7 +208,7 @@ pub(crate) async fn call(
     authorize(app, request, &choices)?;
     // This stops the tasks that the backup lacks, even if no object differs.
     if view.state.is_restore_open() {
-        super::snapshot::authorize_restore(app, request)?;
+        admin::authorize_restore(app, request)?;
     }
     let mut response = describe(&agent_id, &choices, &app.viewer(request));
     response.is_truncated = agent.is_difference_truncated(&difference);

@@ -1,18 +1,12 @@
-//! `/api/v1/server` and `/api/v1/agents`: this master's Raft status, and agents with their sequence
-//! numbers.
-
-use std::time::{SystemTime, UNIX_EPOCH};
+//! `/api/v1/agents`: agents with their sequence numbers.
 
 use axum::response::Response;
 use resources::cluster::attribute::AttributeValue;
 use resources::resource::Resource;
-use resources::types::id::{AgentId, LogIndex};
+use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 use schema::filters::{self, GONE};
-use schema::{
-    AgentActivation, AgentPresence, Digest, Drain, Leader, Quarantine, RaftRole, Server,
-    WithAbsence, WithAttributes,
-};
+use schema::{AgentActivation, AgentPresence, Drain, WithAbsence, WithAttributes};
 
 use super::reconcile;
 use crate::api::app::App;
@@ -22,65 +16,13 @@ use crate::api::render::{absences, typed, unversioned};
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
 use crate::auth::Viewer;
-use crate::leader::{AgentView, Consistency, Leadership, View};
-use crate::state::LEVEL;
+use crate::leader::{AgentView, Consistency, View};
 use crate::state::agents::Agent;
 use crate::state::agents::activation::Activation;
 use crate::state::agents::gone::GoneAgent;
 use crate::state::agents::presence::Presence;
 
 type Entry = WithAttributes<WithAbsence<schema::Agent>>;
-
-/// Returns this master's own status. Never redirected.
-pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
-    json(request, &own_status(app))
-}
-
-pub(super) fn own_status(app: &App) -> Server {
-    let status = app.handle.status();
-    let config = &app.config;
-    // Read role and term together: Raft's term changes slightly before the role does.
-    let (role, term, leader) = match app.handle.leadership() {
-        Leadership::Leading { term } => {
-            let advertise = config.advertise.to_string();
-            (RaftRole::Leader, term, Some(Leader { id: config.id.0, advertise }))
-        }
-        Leadership::Following { master_id, advertise, term } => {
-            (RaftRole::Follower, term, Some(Leader { id: master_id.0, advertise }))
-        }
-        Leadership::Unknown => (RaftRole::Candidate, status.term, None),
-    };
-    let (index, sha256) = status.digest;
-    Server {
-        id: config.id.0,
-        role,
-        term: term.0,
-        leader,
-        members: super::servers::entries(app),
-        last_log: index_or_zero(status.last_log),
-        committed: index_or_zero(status.committed),
-        applied: index_or_zero(status.applied),
-        digest: Digest { index: index.0, sha256: hex::encode(sha256) },
-        cluster_id: status.cluster_id,
-        advertise: config.advertise.to_string(),
-        disk_stalled_seconds: status.disk_stalled.map(|stalled| stalled.as_secs_f64()),
-        disk_full: status.is_disk_full,
-        snapshot_error: app.snapshots.lock().error.clone(),
-        fsync_p99_seconds: status.commit_p99.map(|p99| p99.as_secs_f64()),
-        election_timeout_seconds: status.timing.election_timeout.as_secs_f64(),
-        time: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
-        quarantine: status.quarantine.map(|found| Quarantine {
-            index: found.index.0,
-            sha256: hex::encode(found.local),
-            majority_sha256: hex::encode(found.majority),
-        }),
-        compared: status.comparisons.index.map(|index| index.0),
-        divergences: status.comparisons.divergences,
-        version: edge::version::HOLDFAST_VERSION.to_owned(),
-        level: app.handle.level(),
-        level_known: LEVEL,
-    }
-}
 
 /// Lists all known agents, connected or not, or with `?gone=true` those marked gone.
 pub(crate) fn agents(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
@@ -225,9 +167,4 @@ fn gone_entry(viewer: &Viewer<'_>, gone: &GoneAgent) -> schema::GoneAgent {
             .map(typed::resource)
             .collect(),
     }
-}
-
-/// Returns the index as a number, or 0 if there is none.
-fn index_or_zero(index: Option<LogIndex>) -> u64 {
-    index.map_or(0, |index| index.0)
 }

@@ -1,21 +1,20 @@
 //! Adds the parts of an instance's task for which Mesos has no field. They are appended after
 //! validation, which drops them from the task of any framework.
 
-use std::collections::BTreeMap;
-
 use prost::Message as _;
-use proto::holdfast::task::{Companion, Extended, Extras, File, Restartable, file};
+use proto::holdfast::task::{Companion, Extended, Extras, Restartable};
 use proto::mesos::v1;
 
 use super::wire;
-use crate::api::app::App;
+use crate::api::App;
+use crate::api::render::task_contents::{files, variables};
 use crate::api::scheduler::accept::may_run;
 use crate::leader::types::scheduler::SchedulerRequest;
 use crate::services::offers::{Acceptance, Launch};
 use crate::state::command::accept::Step;
 use crate::state::command::level;
 use crate::state::services::Service;
-use crate::state::services::definition::{Content, Definition, Process};
+use crate::state::services::definition::{Content, Process};
 
 /// Authorizes the extras of the launches, and appends them to the tasks of a validated ACCEPT.
 pub(super) fn attach(
@@ -73,20 +72,6 @@ pub(super) fn of(launch: &Launch) -> Option<Extras> {
     })
 }
 
-pub(in crate::api) fn files(definition: &Definition) -> Vec<File> {
-    let files = definition.files.iter().map(|it| File {
-        path: it.path.clone(),
-        mode: it.mode,
-        source: match &it.content {
-            Content::Plain(text) => Some(file::Source::Content(text.clone())),
-            Content::Secret { secret } => Some(file::Source::Secret(secret.clone())),
-            // A launch has none left, and the agent would refuse the file.
-            Content::Template { .. } => None,
-        },
-    });
-    files.collect()
-}
-
 fn companion(process: &Process, launch: &Launch) -> Companion {
     let Process { name, command, args, image, env, user, resources: _ } = process;
     Companion {
@@ -98,11 +83,4 @@ fn companion(process: &Process, launch: &Launch) -> Companion {
         container: wire::container(image.as_ref().or(launch.definition.image.as_ref()), launch),
         secret_env: variables(env, Content::secret),
     }
-}
-
-pub(in crate::api) fn variables(
-    all: &BTreeMap<String, Content>,
-    select: fn(&Content) -> Option<&str>,
-) -> BTreeMap<String, String> {
-    all.iter().filter_map(|(name, it)| Some((name.clone(), select(it)?.to_owned()))).collect()
 }

@@ -8,7 +8,7 @@
 //! - `drains.rs`: proposes the steps of drains
 
 mod drains;
-pub(in crate::api) mod extras;
+mod extras;
 mod session;
 mod wire;
 
@@ -23,7 +23,7 @@ use resources::types::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use self::session::{Executor, Failure, Session, Wakeups};
-use crate::api::app::App;
+use crate::api::App;
 use crate::auth::{Action, Viewer};
 use crate::diagnostics::{hidden_dependencies, unauthorized};
 use crate::keyring::Keyring;

@@ -45,7 +45,7 @@ use crate::state::reservations::safeguards::volume_name;
 use crate::state::{self, Rejection};
 
 /// The call name in the audit log.
-pub(super) const APPLY: &str = "APPLY";
+pub(crate) const APPLY: &str = "APPLY";
 /// The number of plans that other writes may outdate before the caller has to try again.
 const PLANS_MAX: usize = 8;
 /// A larger file is parsed and planned on a blocking thread, so that it delays no other request.

@@ -27,7 +27,7 @@ use crate::state::agents::Agent;
 use crate::state::agents::presence::Presence;
 use crate::state::reservations::safeguards::{Safeguard, volume_name};
 
-pub(super) fn usage_fields(usage: &VolumeUsage, size_bytes: u64) -> schema::VolumeUsage {
+pub(crate) fn usage_fields(usage: &VolumeUsage, size_bytes: u64) -> schema::VolumeUsage {
     schema::VolumeUsage {
         used_mb: Some(megabytes(usage.bytes)),
         used_inodes: Some(usage.inodes),
@@ -41,7 +41,7 @@ pub(super) fn usage_fields(usage: &VolumeUsage, size_bytes: u64) -> schema::Volu
 
 /// Converts bytes to MB, with the three decimals that resources have.
 #[expect(clippy::cast_precision_loss, reason = "no volume comes near 2^53 bytes")]
-pub(super) fn megabytes(bytes: u64) -> f64 {
+pub(crate) fn megabytes(bytes: u64) -> f64 {
     (bytes as f64 / MEGABYTE as f64 * 1000.0).round() / 1000.0
 }
 

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use agent_protocol::settings::{Applied, Overlay};
 use axum::response::Response;
@@ -26,7 +25,6 @@ use crate::leader::{Consistency, View};
 use crate::state::Rule;
 use crate::state::cluster::settings::{SETTINGS_BYTES_MAX, SharedFlags};
 
-const STORE_INTERVAL: Duration = Duration::from_secs(1);
 const PENDING_AGENTS_MAX: usize = 1_000;
 const NOT_FETCHING: &str =
     "it runs an earlier release, or the masters do not renew its certificate";
@@ -152,7 +150,7 @@ async fn parse<T: Send + 'static>(
 }
 
 /// Brings this master's copy up to date, and returns its version.
-async fn store(app: &App) -> Result<u64, String> {
+pub(crate) async fn store(app: &App) -> Result<u64, String> {
     if !app.config.identities.is_self_managed {
         return Err("it has not been restarted with the files of `holdfast init convert`".into());
     }
@@ -174,19 +172,6 @@ async fn store(app: &App) -> Result<u64, String> {
         copy.write(&dir).map(|()| copy.version)
     });
     done.await.map_err(|error| error.to_string())?
-}
-
-/// Keeps the copy up to date. Never returns.
-pub(crate) async fn watch(app: Arc<App>) {
-    let mut known = None;
-    loop {
-        let error = store(&app).await.err().filter(|_| app.config.identities.is_self_managed);
-        if let Some(error) = error.as_ref().filter(|_| error != known) {
-            tracing::error!(error, "cannot store the shared settings for the next start");
-        }
-        known = error;
-        tokio::time::sleep(STORE_INTERVAL).await;
-    }
 }
 
 /// Returns the agents' shared settings. They may hold secrets, so only an agent gets them.

@@ -10,13 +10,13 @@ use resources::operation::Operation;
 use resources::types::id::{LogIndex, OperationId};
 use schema::{AuditOutcome, AuditRecord, VerifiedRange};
 
-use super::desired::APPLY;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::render::unversioned;
 use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer::{TRANSACTION, command_name};
 use crate::api::request::error::ApiError;
+use crate::api::resources::desired::APPLY;
 use crate::auth::Action;
 use crate::state::Response as Outcome;
 use crate::state::command::accept::{Accept, parts};

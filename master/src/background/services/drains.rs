@@ -1,6 +1,6 @@
 //! The leader's steps in drains. The job itself is in `master/state/src/addons/jobs/drains.rs`.
 
-use crate::api::app::App;
+use crate::api::App;
 use crate::api::write::fresh_secret;
 use crate::jobs::targets::Planner;
 use crate::leader::{Request, View};

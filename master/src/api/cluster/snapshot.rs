@@ -18,7 +18,7 @@ use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
-use crate::auth::{Action, Forbidden};
+use crate::auth::Action;
 use crate::leader::Consistency;
 use crate::restore_report::report;
 use crate::state::command::restore::RestoreCommand;
@@ -85,21 +85,13 @@ fn authorize_contents(app: &App, request: &ApiRequest, state: &State) -> Result<
     )))
 }
 
-pub(super) fn authorize_restore(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
-    let principal = request.principal.as_ref();
-    if app.config.authorizer.may(principal, Action::ManageServers, None) {
-        return Ok(());
-    }
-    Err(Forbidden::of(principal, "manage", "a restore of the masters").into())
-}
-
 /// Handles `GET /api/v1/restore`.
 pub(crate) fn restore_status(
     app: &App,
     view: &crate::leader::View,
     request: &ApiRequest,
 ) -> Result<Response, ApiError> {
-    authorize_restore(app, request)?;
+    admin::authorize_restore(app, request)?;
     respond::json(request, &report(view))
 }
 
@@ -121,7 +113,7 @@ pub(crate) async fn decide_restore(
     };
     let kind = CommandKind::Restore(command.clone());
     request.set_command(&kind);
-    authorize_restore(app, request)?;
+    admin::authorize_restore(app, request)?;
     if options.run_mode == RunMode::DryRun {
         let mut view = app.view(request, Consistency::Linearizable).await?;
         let draft = view.state.try_restore(&command).map_err(|rejection| {

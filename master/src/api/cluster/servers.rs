@@ -3,7 +3,6 @@
 //! returns the resulting members. Every call is idempotent; the `raft` crate validates the change.
 //! `GET /api/v1/fitness` says which members could lead.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
@@ -88,15 +87,10 @@ pub(crate) async fn fitness(app: &App, request: &ApiRequest) -> Result<Response,
     respond::json(request, &fitness)
 }
 
-pub(crate) async fn watch_fitness(app: Arc<App>) {
-    let tls = app.config.identities.public.as_ref();
-    app.fitness.run(tls, app.config.forwards_to_leader, || local_faults(&app)).await;
-}
-
 /// Tests this master's key, disk, progress and certificates.
-async fn local_faults(app: &App) -> Vec<FitnessFault> {
+pub(crate) async fn local_faults(app: &App) -> Vec<FitnessFault> {
     let mut faults = Vec::from_iter(app.secret_keys().await.fault());
-    let status = super::agents::own_status(app);
+    let status = super::status::own_status(app);
     faults.extend(status.storage_faults());
     // Released clients know a closed set of causes, so a stall takes the nearest one.
     faults.extend(app.handle.node().progress().stalls().iter().filter_map(|stall| {

@@ -10,7 +10,6 @@ use resources::resource::value::Scalar;
 use resources::types::role::Role;
 use schema::{AgentCounts, Overview, RoleReservations, VolumeSummary};
 
-use super::inventory::{megabytes, usage_fields};
 use super::servers;
 use crate::api::app::App;
 use crate::api::render::feed::recent;
@@ -18,6 +17,7 @@ use crate::api::render::read_context::ReadContext;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
+use crate::api::resources::inventory::{megabytes, usage_fields};
 use crate::state::Agent;
 use crate::state::agents::presence::Presence;
 
