@@ -7,14 +7,14 @@
 //! - [`state`], [`allocator`], [`jobs`]: the pure core, from the `master_leader` crate
 //! - [`history`], [`machine`], [`leader`]: the running replica, from the `master_replica` crate
 //! - [`services`]: the scheduler of services and the format of their files (pure)
+//! - `advice`: findings and the steps against them, from the `master_advice` crate (pure)
 //! - [`api`]: HTTP, gRPC and ZooKeeper endpoints
 //! - [`config`]: flags and their validation
 //! - [`keyring`]: the key file, and the encryption of secrets
 //! - [`offline`]: backup, recovery and dumps of a stopped master
 //! - `authorities`: renews this master's certificates, and rotates their authorities
 //! - `background`: the tasks that run beside the API
-//! - `diagnostics`: the faults that only the leader can see
-//! - `schedulers`: the frameworks that are down, or whose subscription is refused
+//! - `recovery_report`: the report that `holdfast recover` leaves
 //! - `fitness`: tests whether each master could lead
 //! - `metrics`: metric names and values
 //! - `process`: threads, startup wiring and `--join`
@@ -22,13 +22,11 @@
 mod authorities;
 mod background;
 pub mod config;
-mod diagnostics;
 mod fitness;
 pub mod keyring;
 pub mod offline;
 mod process;
-mod restore_report;
-mod schedulers;
+mod recovery_report;
 
 pub mod api;
 mod metrics;
@@ -39,6 +37,7 @@ use std::time::Duration;
 
 pub use edge::auth;
 use futures::future::BoxFuture;
+use master_advice as advice;
 pub use master_leader::{allocator, jobs, state};
 pub use master_replica::{history, leader, machine};
 pub use master_services as services;

@@ -9,17 +9,18 @@ use super::{Source, assert_none, root, sources};
 
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
-const LAYERS: [(&str, &str); 17] = [
+const LAYERS: [(&str, &str); 18] = [
+    ("master/advice/src", "schedulers facts visibility manual faults restore steps healing report"),
     ("master/leader/src", "hooks jobs allocator leader addon_views"),
     ("master/leader/src/leader", "constraints types core"),
     (
         "master/src",
-        "keyring authorities config restore_report diagnostics schedulers fitness metrics api \
+        "keyring authorities config recovery_report fitness metrics api \
          background process offline",
     ),
     (
         "master/src/api",
-        "dns request render app write join drills scheduler unversioned resources cluster moves advice \
+        "dns request render app write join drills scheduler unversioned resources cluster moves \
          healing services repeat diagnostics operator search grpc zk server",
     ),
     ("master/replica/src", "history machine leader"),

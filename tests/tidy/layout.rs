@@ -36,6 +36,19 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "master/advice",
+        &[
+            "master-state",
+            "master-leader",
+            "master-services",
+            "resources",
+            "agent-protocol",
+            "schema",
+            "edge",
+            "proto",
+        ],
+    ),
+    (
         "master",
         &[
             "durable",
@@ -44,6 +57,7 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
             "master-leader",
             "master-replica",
             "master-services",
+            "master-advice",
             "agent-protocol",
             "resources",
             "proto",

@@ -5,7 +5,7 @@ use super::{assert_none, sources};
 
 /// Modules without clock, randomness, hash map, float arithmetic, lock, thread, `async` or I/O:
 /// the root file, which carries the `deny` block, and the imports allowed besides `std`.
-const PURE: [(&str, &[&str]); 10] = [
+const PURE: [(&str, &[&str]); 11] = [
     ("common/agent-protocol/src/lib.rs", &["resources", "serde", "crate"]),
     (
         "common/resources/src/lib.rs",
@@ -71,6 +71,23 @@ const PURE: [(&str, &[&str]); 10] = [
             "master_leader::state",
             "master_leader::allocator",
             "master_leader::leader::types",
+            "super",
+            "self",
+        ],
+    ),
+    (
+        "master/advice/src/lib.rs",
+        &[
+            "resources",
+            "agent_protocol",
+            "schema",
+            "edge::auth",
+            "edge::address",
+            "master_leader::state",
+            "master_leader::jobs",
+            "master_leader::leader::types",
+            "master_services",
+            "crate",
             "super",
             "self",
         ],

@@ -174,17 +174,20 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether an agent is neither connected nor expected to be in a moment.
-    pub(super) fn is_absent(&self, id: &AgentId) -> bool {
+    #[must_use]
+    pub fn is_absent(&self, id: &AgentId) -> bool {
         !(self.is_connected)(id) && !self.is_reconnecting(id)
     }
 
     /// Returns whether a task's last status is known to be current.
-    pub(super) fn is_confirmed(&self, task: &Task) -> bool {
+    #[must_use]
+    pub fn is_confirmed(&self, task: &Task) -> bool {
         (self.is_connected)(&task.agent_id) && (self.lapse)(task).is_none()
     }
 
     /// Returns the members as this leader knows them.
-    pub(super) fn roster(&self) -> Roster<'a> {
+    #[must_use]
+    pub fn roster(&self) -> Roster<'a> {
         Roster::new(self.state, self.service, self.holdings, self.now, &|it| self.is_confirmed(it))
     }
 

@@ -21,10 +21,8 @@
 //! - `instance.rs`: the facts about each instance
 //! - `decision.rs`: whether an instance runs, starts, stops or waits
 //! - `reason.rs`, `diagnosis.rs`: why it waits, as data and as a sentence
-//! - `advice/`: what an operator can do about it
-//! - `healing.rs`: the steps that need no operator
 //! - `agenda.rs`: the services and instances that need a pass
-//! - `room.rs`: whether updates and resizes fit their agents
+//! - `room.rs`: whether updates, resizes and replacements fit their agents
 //! - `order.rs`: the order of starts and stops
 //! - `stops.rs`: turns in an update, and stops within the disruption budget
 //! - `members.rs`: the commands that add and remove the members of a database
@@ -43,7 +41,10 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-pub mod advice;
+// The cluster of the tests is shared with another crate, so it names this one as that does.
+#[cfg(test)]
+extern crate self as master_services;
+
 pub mod agenda;
 mod decision;
 mod diagnosis;
@@ -55,7 +56,6 @@ pub mod events;
     reason = "parses decimal numbers and a YAML library's events, before anything is replicated"
 )]
 pub mod file;
-pub mod healing;
 pub mod instance;
 mod layout;
 mod members;

@@ -51,7 +51,8 @@ pub struct Plan {
 
 impl Plan {
     /// Returns whether it does more than decline offers.
-    pub(super) fn has_work(&self) -> bool {
+    #[must_use]
+    pub fn has_work(&self) -> bool {
         let Self { actions, kills, releases, accepts, declines: _, flow } = self;
         flow.is_some() || actions.len() + kills.len() + releases.len() + accepts.len() > 0
     }

@@ -6,11 +6,14 @@ use std::collections::BTreeMap;
 use master_leader::state::Agent;
 use master_leader::state::operations::{OperationRecord, OperationState};
 use master_leader::state::placement::room::Room;
+use master_leader::state::services::cycle::StartReason;
 use master_leader::state::services::framework_name;
 use resources::operation::Operation;
+use resources::types::id::AgentId;
 
 use super::instance::{Context, Facts};
 use super::layout::{Need, Tenant};
+use super::memory::History;
 use super::reason::Reason;
 
 /// ACCEPTs with a resize after which an instance starts without it, although no agent has reported
@@ -119,4 +122,32 @@ fn resized(operation: &Operation) -> Option<&str> {
         return None;
     };
     Some(volume.volume_id()?.as_str())
+}
+
+impl Context<'_> {
+    /// Returns whether the replacement of an instance would find room on a usable agent.
+    pub fn has_room_to_replace(&self, index: u32, is_usable: impl Fn(&AgentId) -> bool) -> bool {
+        let Context { state, service, holdings, .. } = *self;
+        let facts = self.facts(index, &[], History::default());
+        let taken = state.taken_domains(service, holdings, |other, _| other != index);
+        // Its own agent releases all but the volumes.
+        let mut released = facts.held.clone();
+        released.retain(|(_, it)| !it.is_persistent_volume());
+        let [here, elsewhere] = [&released[..], &[]].map(|it| facts.tenant.layout(it).missing);
+        let fitting = state.agents().filter(|agent| {
+            let is_own = facts.agent.is_some_and(|own| own.id == agent.id);
+            self.obstacle(agent).is_none()
+                && is_usable(&agent.id)
+                && self.admits(index, agent, &taken).is_ok()
+                && shortage(facts.tenant, if is_own { &here } else { &elsewhere }, agent).is_none()
+        });
+        // Earlier replacements get the first agents.
+        let earlier = (0..service.desired()).filter(|it| {
+            *it != index
+                && service.start_reason(*it) == StartReason::Replace
+                && service.home(state, holdings, *it).site().is_none()
+        });
+        let needed = earlier.count() + 1;
+        fitting.take(needed).count() == needed
+    }
 }

@@ -24,16 +24,16 @@ use super::request::forward::{self, Forwarder};
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
 use super::request::returns::Returns;
 use super::request::tickets::Tickets;
+use crate::advice::schedulers::Refusals;
+use crate::advice::{Facts, Memories};
 use crate::auth::{Realm, Revocation, Viewer};
 use crate::authorities;
 use crate::config::Config;
-use crate::diagnostics::SnapshotReport;
 use crate::fitness::Monitor;
 use crate::keyring::Keyring;
 use crate::leader::{Consistency, Handle, ReadFailure, View};
 use crate::metrics::Counters;
-use crate::schedulers::Refusals;
-use crate::services::memory::Memory;
+use crate::metrics::SnapshotReport;
 use crate::services::status::ServiceCounts;
 use crate::state::desired::Catalog;
 
@@ -57,7 +57,7 @@ pub(crate) struct App {
     pub(super) counters: Counters,
     pub(super) feed: Feed,
     pub(crate) services: ServiceReports,
-    pub(super) refused_subscriptions: Mutex<Refusals>,
+    pub(super) refused_subscriptions: Mutex<Arc<Refusals>>,
     pub(crate) audit_buffer: Arc<AuditBuffer>,
     pub(super) catalog: Arc<tokio::sync::Mutex<Catalog>>,
     pub(super) tickets: Tickets,
@@ -83,8 +83,7 @@ pub(super) struct SettingsState {
 /// The link between the scheduler of services and the request handlers.
 #[derive(Default)]
 pub(crate) struct ServiceReports {
-    /// The scheduler's memory of each service after its last pass.
-    pub(crate) memories: Mutex<BTreeMap<String, Arc<Memory>>>,
+    pub(crate) memories: Mutex<Memories>,
     pub(crate) counts: Mutex<ServiceCounts>,
     /// Wakes the scheduler after a request.
     pub(crate) changed: Notify,
@@ -108,7 +107,7 @@ impl App {
             authorities: config.certificate_manager(),
             fitness: Monitor::new(handle.clone()),
             feed: Feed::new(handle.clone(), config.subscribers_max),
-            has_lost_members: crate::restore_report::has_lost_members(&config.work_dir),
+            has_lost_members: crate::recovery_report::has_lost_members(&config.work_dir),
             handle,
             config,
             budget: Budget::new(BUDGET_BYTES),
@@ -203,6 +202,14 @@ impl App {
     /// Returns the caller's read permissions.
     pub(super) fn viewer<'a>(&'a self, request: &'a ApiRequest) -> Viewer<'a> {
         Viewer::new(&self.config.authorizer, request.principal.as_ref())
+    }
+
+    /// Returns the input of the advice. Every part is a cheap copy, so no lock is held meanwhile.
+    pub(super) fn facts<'a>(&'a self, request: &'a ApiRequest, view: &'a View) -> Facts<'a> {
+        let memories = self.services.memories.lock().clone();
+        let refusals = Arc::clone(&self.refused_subscriptions.lock());
+        let (authorizer, viewer) = (&self.config.authorizer, self.viewer(request));
+        Facts { view, authorizer, viewer, memories, returned: self.returns.recent(), refusals }
     }
 
     /// Bundles the inputs of a read so that a streamed response can own them.

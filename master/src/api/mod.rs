@@ -12,10 +12,9 @@
 //! - `search/`: search, sorting and paging
 //! - `services/`: the endpoints of services and drains
 //! - `moves.rs`: moves of volumes and of the instances of services
-//! - `advice/`: the steps against faults of instances and their copies
-//! - `healing/`: the steps of `holdfast heal`
+//! - `healing.rs`: the steps of `holdfast heal`
 //! - `repeat.rs`: the first result of a call that is repeated with its key
-//! - `diagnostics/`: faults and their remedies, for `holdfast doctor`
+//! - `diagnostics.rs`: faults and their remedies, for `holdfast doctor`
 //! - `join/`: join tokens, and the certificates of joined agents
 //! - `drills/`: the lease and the faults of a live drill
 //! - `grpc/`: agent sessions and the operator stream
@@ -32,7 +31,6 @@
 //! Above them, `server/` has the listener, connections and the choice of runtime. Work that no
 //! request starts is in `crate::background`.
 
-pub(crate) mod advice;
 mod app;
 pub(crate) mod cluster;
 mod diagnostics;
@@ -249,7 +247,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         }
         Route::GetDiagnostics => {
             let stalls = app.handle.stalls().await;
-            reader.state(&|it| diagnostics::read(app, it, request, &stalls)).await
+            reader.state(&|it| diagnostics::read(app, it.view, request, &stalls)).await
         }
         Route::ListElections => respond::json(request, &app.elections.list(&app.handle)),
         Route::GetFitness => servers::fitness(app, request).await,

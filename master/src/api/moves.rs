@@ -1,10 +1,9 @@
 //! `/api/v1/moves`: starts, previews, lists and cancels moves. The state machine checks a move;
-//! this file adds what only the leader knows, which is the agents' sessions. It also has the
-//! reasons for which jobs of any kind wait.
+//! this file adds what only the leader knows, which is the agents' sessions.
 
 use std::time::Duration;
 
-use agent_protocol::transfer::{JobId, Scheme, TransferReport, TransferStatus};
+use agent_protocol::transfer::{JobId, Scheme};
 use axum::response::Response;
 use http::StatusCode;
 use resources::format::parse;
@@ -14,6 +13,7 @@ use resources::types::id::{AgentId, CheckpointId, VolumeId};
 use resources::types::role::Role;
 use schema::{MovePreview, MoveState, MoveStatus, StartMove, VolumeName, build, filters};
 
+use crate::advice::faults::obstacles;
 use crate::api::app::App;
 use crate::api::render::selection::Selection;
 use crate::api::render::{respond, unversioned};
@@ -26,9 +26,7 @@ use crate::jobs::targets::{Planner, try_move};
 use crate::leader::{Consistency, View};
 use crate::state::command::level;
 use crate::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
-use crate::state::command::service::Disruption;
 use crate::state::jobs::{Move, Phase};
-use crate::state::services::Service;
 use crate::state::services::holdings::owner;
 use crate::state::{self, Agent, CommandKind, State};
 
@@ -328,7 +326,7 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
     };
     let from = current_id(&job.source, &job.request.source);
     let to = current_id(&job.target, &job.request.target);
-    let (report, subject) = (progress(view, job), &job.request.subject);
+    let (report, subject) = (obstacles::progress(view, job), &job.request.subject);
     let stops_tasks = !matches!(subject, MoveSubject::Volume(..));
     let mut status = build!(MoveStatus {
         move_id: job.id.0,
@@ -356,7 +354,7 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
         copied_bytes: job.copied_bytes.saturating_add(report.map_or(0, |report| report.bytes)),
         reason: match &job.phase {
             Phase::Failed(reason) => Some(reason.to_string()),
-            _ => obstacle(view, job).map(|(_, reason)| reason),
+            _ => obstacles::of_move(view, job).map(|(_, reason)| reason),
         },
         started_at: unversioned::seconds(job.started_at),
         stopped_at: job.stopped_at.filter(|_| stops_tasks).map(unversioned::seconds),
@@ -367,85 +365,4 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
         status.warnings = warnings(&view.state, &job.request);
     }
     status
-}
-
-/// Returns the target's latest report of the pass that it is copying.
-fn progress<'a>(view: &'a View, job: &Move) -> Option<&'a TransferReport> {
-    let is_copying =
-        matches!(job.phase, Phase::Copying | Phase::Syncing) && job.copied_at.is_none();
-    let target = view.state.agent_by_checkpoint(&job.target).filter(|_| is_copying)?;
-    let mut reports = view.sessions.get(&target.id)?.transfers.iter();
-    reports.find(|it| (it.move_id, it.pass) == (job.id, job.pass))
-}
-
-pub(crate) enum WaitCause {
-    AgentAway {
-        agent_id: String,
-    },
-    AgentUnreconciled {
-        agent_id: String,
-    },
-    Budget {
-        service: String,
-    },
-    Retrying,
-    /// The volumes that a recovery replaces are back, and may be newer than its backup.
-    VolumesReturned {
-        agent_id: String,
-    },
-    /// An instance that a drain has moved is not healthy yet.
-    Unhealthy {
-        instance: String,
-    },
-    /// A framework that is down has to acknowledge the end of its tasks.
-    FrameworkDown,
-    NoTarget,
-    ScanFailed,
-}
-
-/// The cause of a wait, with its sentence.
-pub(crate) type Obstacle = (WaitCause, String);
-
-/// Returns why an agent cannot work on a job now.
-pub(super) fn agent_obstacle(view: &View, agent: &CheckpointId) -> Option<Obstacle> {
-    let agent = view.state.agent_by_checkpoint(agent)?;
-    let (id, agent_id) = (&agent.id, agent.id.to_string());
-    if !view.is_connected(id) {
-        return Some((
-            WaitCause::AgentAway { agent_id },
-            format!("waiting for agent {id} to connect"),
-        ));
-    }
-    let reason = format!("waiting for agent {id} to be reconciled");
-    agent
-        .accepts_operations()
-        .is_err()
-        .then_some((WaitCause::AgentUnreconciled { agent_id }, reason))
-}
-
-/// Returns why the disruption budget keeps an instance from stopping.
-pub(super) fn budget_obstacle(
-    view: &View,
-    (service, index): (&Service, u32),
-    disruption: Disruption,
-) -> Option<Obstacle> {
-    let blocked = view.budget(service).check(index, disruption).err()?;
-    Some((
-        WaitCause::Budget { service: service.name().to_owned() },
-        format!("waiting for {blocked}"),
-    ))
-}
-
-/// Returns the reason that a running move makes no progress.
-pub(super) fn obstacle(view: &View, job: &Move) -> Option<Obstacle> {
-    let mut agents = [&job.source, &job.target].into_iter().filter(|_| job.is_running());
-    let instance =
-        view.state.service_of_subject(&job.request.subject).filter(|_| view.state.awaits_stop(job));
-    agents
-        .find_map(|it| agent_obstacle(view, it))
-        .or_else(|| budget_obstacle(view, instance?, Disruption::Move))
-        .or_else(|| {
-            let TransferStatus::Retrying(error) = &progress(view, job)?.status else { return None };
-            Some((WaitCause::Retrying, format!("retrying after an error: {error}")))
-        })
 }

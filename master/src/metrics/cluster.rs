@@ -4,6 +4,7 @@
 use resources::types::time::Timestamp;
 
 use super::{Sample, flag};
+use crate::leader::View;
 use crate::state::State;
 use crate::state::command::healing::VerdictKind;
 use crate::state::command::level;
@@ -12,10 +13,11 @@ use crate::state::operations::OperationState;
 /// `members` has the id and public address of each master. `has_lost_members` says whether this
 /// master was recovered without the others.
 pub(crate) fn samples(
-    state: &State,
+    view: &View,
     members: Vec<(u64, String)>,
     has_lost_members: bool,
 ) -> Vec<Sample> {
+    let state = &view.state;
     // A recovery clears these records, so a removal among them was an operator's later choice.
     let mut changes = state.member_operations().filter(|it| it.state() == OperationState::Finished);
     let was_shrunk = changes.any(|it| it.change.removed_member().is_some());
@@ -35,13 +37,14 @@ pub(crate) fn samples(
         samples.push(Sample::counter("master_unplanned_elections_total", help, unplanned));
         samples.extend(drills(state));
     }
-    samples.extend(healing(state));
+    samples.extend(healing(view));
     samples
 }
 
-fn healing(state: &State) -> [Sample; 4] {
+fn healing(view: &View) -> [Sample; 4] {
+    let state = &view.state;
     let (record, has) = (state.healing(), |kind| state.healing_verdict(kind).is_some());
-    let is_paused = crate::diagnostics::wall_time() < record.paused_until;
+    let is_paused = view.wall < record.paused_until;
     let has_lost = !record.losses.is_empty();
     [
         ("master_healing_refused", "Whether healing is refused.", has(VerdictKind::Refused)),

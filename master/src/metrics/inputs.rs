@@ -8,7 +8,6 @@ use resources::operation::Operation;
 use resources::types::id::LogIndex;
 
 use super::StateTotals;
-use crate::diagnostics::SnapshotReport;
 use crate::leader::{Counts, MeasuredVolume};
 use crate::services::status::ServiceCounts;
 
@@ -117,4 +116,15 @@ pub(super) fn kind(operation: &Operation) -> Option<&'static str> {
         Operation::Shrink { .. } => Some(OPERATIONS[5]),
         Operation::Launch(_) => None,
     }
+}
+
+/// The outcome of this master's scheduled backups.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SnapshotReport {
+    /// The Unix time of the newest backup, or 0.
+    pub(crate) saved_at: u64,
+    /// The error of the last attempt, if it failed.
+    pub(crate) error: Option<String>,
+    /// The cluster that had this host's keys before the current one was formed.
+    pub(crate) earlier_cluster: Option<String>,
 }

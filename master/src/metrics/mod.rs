@@ -36,7 +36,7 @@ use std::time::Duration;
 pub(crate) use edge::prometheus::{Sample, render as prometheus};
 
 pub(crate) use counters::Counters;
-pub(crate) use inputs::{MetricInputs, RaftStats};
+pub(crate) use inputs::{MetricInputs, RaftStats, SnapshotReport};
 pub(crate) use totals::StateTotals;
 pub(crate) use usage::VOLUMES_MAX;
 

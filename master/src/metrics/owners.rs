@@ -2,7 +2,6 @@
 //! view.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use edge::address::Address;
 use resources::resource::Resource;
@@ -11,9 +10,10 @@ use resources::types::truncate;
 use super::inputs::MetricInputs;
 use super::services::has_failed;
 use super::{Sample, VOLUMES_MAX, number};
+use crate::advice::Memories;
+use crate::advice::schedulers::{self, Refusals};
 use crate::auth::Viewer;
 use crate::leader::View;
-use crate::schedulers::{self, Refusals};
 use crate::services::memory::Memory;
 use crate::services::status::Condition;
 use crate::state::services::holdings::service_label;
@@ -59,7 +59,7 @@ pub(crate) fn service_faults(
     view: &View,
     viewer: &Viewer<'_>,
     inputs: &MetricInputs,
-    memories: &BTreeMap<String, Arc<Memory>>,
+    memories: &Memories,
 ) -> Vec<Sample> {
     let is_failing = |it: &Memory| {
         let states = [Condition::Degraded, Condition::Halted];

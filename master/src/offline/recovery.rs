@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use crate::machine::Replica;
 use crate::offline::dump;
-use crate::restore_report::RECOVERY_REPORT;
+use crate::recovery_report::RECOVERY_REPORT;
 use crate::state::State;
 use crate::state::command::Command;
 

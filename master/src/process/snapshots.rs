@@ -15,8 +15,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
-use crate::diagnostics::SnapshotReport;
 use crate::leader::Handle;
+use crate::metrics::SnapshotReport;
 
 /// The longest delay after a failure, and between checks of the newest file.
 const RETRY_DELAY: Duration = Duration::from_secs(60);

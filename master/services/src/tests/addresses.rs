@@ -178,19 +178,6 @@ fn a_new_choice_of_disk_takes_effect_in_the_next_move() {
 }
 
 #[test]
-fn a_host_with_an_empty_work_directory_is_no_reason_to_give_up_data() {
-    let mut world = World::new(&[""]);
-    world.deploy(&json!({"instances": 1}));
-    world.disconnected.insert(agent(0));
-    world.add_agent("", plain(AGENT));
-    assert!(world.reason(0).contains("bring back agent"), "another port is another agent");
-    world.apply(CommandKind::RegisterAgent(Box::new(rig::registration("empty", plain(AGENT)))));
-    let expected = "its agent c-S0 is disconnected, and that host started with an empty work \
-                    directory as agent c-S2; check that its data disk is mounted";
-    assert_eq!(world.reason(0), expected);
-}
-
-#[test]
 fn any_port_stays_in_the_default_range_while_that_has_one() {
     let mut world = cluster(&["4369-4369,25672-25672,31000-31001"]);
     world.deploy(&json!({"instances": 3}));

@@ -1,160 +1,18 @@
 //! Backups, their schedule and their retention. Each step is that of a new leader.
 
 use agent_protocol::backup::{
-    BackupReport, BackupWork, FoundRepository, Method, Repository, Snapshot, WorkKind, WorkStatus,
+    BackupWork, FoundRepository, Repository, Snapshot, WorkKind, WorkStatus,
 };
 use agent_protocol::transfer::JobId;
-use master_leader::jobs::backups::{Coordinator, Output};
-use master_leader::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
+use master_leader::jobs::backups::Coordinator;
+use master_leader::state::command::backup::JobAction;
 use master_leader::state::jobs::backups::Purpose;
 
-use super::recoveries::{RECOVER, RESTORE, current};
+use super::recoveries::current;
+use super::world::backups::{
+    RECOVER, RESTORE, backed_up, cluster, cluster_at, fail, policy, snapshot, succeed,
+};
 use super::*;
-
-/// Returns the keys of one instance with backups, with some keys of `backup` replaced.
-pub(super) fn policy(changes: &Value) -> Value {
-    let mut backup = json!({"to": "/backups", "password": {"secret": "key"}});
-    backup.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-    json!({"instances": 1, "backup": backup})
-}
-
-pub(super) fn cluster() -> World {
-    cluster_at(master_leader::state::LEVEL)
-}
-
-pub(super) fn cluster_at(level: u32) -> World {
-    let mut world = World::at_level(level, &["", "", ""]);
-    world.set_secret("data", "key", "value").unwrap();
-    world
-}
-
-/// Returns a cluster with `db-0` on the first agent, and backup 1 of it.
-pub(super) fn backed_up(keys: &Value) -> World {
-    let mut world = cluster();
-    world.deploy(keys);
-    world.back_up();
-    world
-}
-
-pub(super) fn snapshot(job: u64) -> Snapshot {
-    let (id, method) = (format!("a{job}"), Method::Copy);
-    Snapshot {
-        id,
-        captured_at_ms: job,
-        method,
-        pause_ms: 1,
-        bytes: 1,
-        added_bytes: 1,
-        origin: None,
-    }
-}
-
-pub(super) fn succeed(work: &BackupWork) -> WorkStatus {
-    match work.kind {
-        WorkKind::Backup(_) => WorkStatus::Stored(snapshot(work.job)),
-        _ => WorkStatus::Done,
-    }
-}
-
-pub(super) fn fail(_: &BackupWork) -> WorkStatus {
-    WorkStatus::Failed("wrong password".to_owned())
-}
-
-pub(super) fn damage(_: &BackupWork) -> WorkStatus {
-    WorkStatus::Failed("a pack is missing".to_owned())
-}
-
-impl World {
-    pub(super) fn start_job(&mut self, action: JobAction) -> Result<(), String> {
-        let away = self.disconnected.iter().map(|id| (id.clone(), Unusable::Disconnected));
-        let old = self.outdated.iter().map(|id| (id.clone(), Unusable::Outdated));
-        let (service, role) = ("db".to_owned(), Role::parse("data").unwrap());
-        let request = JobRequest { service, role, action, unusable: away.chain(old).collect() };
-        let before = self.state.clone();
-        let result = self.try_apply(CommandKind::Backup(BackupCommand::Start(Box::new(request))));
-        let is_same =
-            self.state.jobs().eq(before.jobs()) && self.state.agents().eq(before.agents());
-        assert!(result.is_ok() || is_same, "a refusal changed the state");
-        result
-    }
-
-    #[track_caller]
-    pub(super) fn refuses_job(&mut self, action: JobAction, reason: &str) {
-        let error = self.start_job(action).unwrap_err();
-        assert!(error.contains(reason), "{error}");
-    }
-
-    /// Returns the features of the connected agents.
-    fn sessions(&self) -> impl Fn(&AgentId) -> Option<Features> + use<> {
-        let (disconnected, outdated) = (self.disconnected.clone(), self.outdated.clone());
-        let current = if self.has_probes { Features::BUILT_IN } else { Features::BACKUPS };
-        move |id| {
-            let features = if outdated.contains(id) { Features::NONE } else { current };
-            (!disconnected.contains(id)).then_some(features)
-        }
-    }
-
-    /// Applies the proposals of one tick, and returns the work that it sends.
-    fn tick(&mut self, leader: &mut Coordinator) -> Vec<(AgentId, BackupWork)> {
-        let mut sent = Vec::new();
-        for output in leader.tick(&self.state, &self.sessions(), self.now) {
-            match output {
-                Output::Propose(command) => self.apply(CommandKind::Backup(command)),
-                Output::Send(id, all) => {
-                    sent.extend(all.iter().map(|it| (id.clone(), (**it).clone())))
-                }
-            }
-        }
-        sent
-    }
-
-    /// Lets the agents answer one round of work, and describes it.
-    pub(super) fn work(&mut self, answer: impl Fn(&BackupWork) -> WorkStatus) -> Vec<String> {
-        self.obey();
-        self.tick(&mut Coordinator::default());
-        let decoded = codec::from_chunks(codec::chunks(&self.state.snapshot())).unwrap();
-        assert_eq!(decoded, self.state);
-        let (mut leader, mut lines) = (Coordinator::default(), Vec::new());
-        for (id, work) in self.tick(&mut leader) {
-            let (job, pass, status) = (work.job, work.pass, answer(&work));
-            let found_damage = status == damage(&work);
-            let report = BackupReport {
-                job,
-                pass,
-                bytes: 0,
-                total_bytes: 0,
-                status,
-                found_damage,
-                is_queued: false,
-            };
-            let output = leader.report(&self.state, &self.sessions(), (&id, &report), self.now);
-            if let Some(Output::Propose(it)) = output {
-                self.apply(CommandKind::Backup(it));
-            }
-            lines.push(format!("{id}: {}", work.to_string().split_once(": ").unwrap().1));
-        }
-        lines
-    }
-
-    pub(super) fn back_up(&mut self) -> Vec<String> {
-        self.start_job(JobAction::Backup(0)).unwrap();
-        (0..3).flat_map(|_| self.work(succeed)).collect()
-    }
-
-    pub(super) fn listed(&self) -> Vec<u64> {
-        self.state.catalogs().flat_map(|it| it.backups()).map(|it| it.id.0).collect()
-    }
-
-    #[track_caller]
-    pub(super) fn expect_job(&self, id: u64, text: &str) {
-        let job = self.state.find_job(JobId(id)).unwrap().to_string();
-        assert!(job.contains(text), "{job}");
-    }
-
-    pub(super) fn pass_minutes(&mut self, minutes: u64) {
-        self.now = self.now + Duration::from_secs(60 * minutes);
-    }
-}
 
 #[test]
 fn schedule_waits_an_interval_and_retries_a_failure_sooner() {

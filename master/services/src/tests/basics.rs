@@ -114,7 +114,7 @@ fn a_replacement_starts_only_once_the_old_task_is_accounted_for() {
     world.replace("db-0", false).unwrap();
     world.disconnected.insert(agent(0));
     world.settle();
-    assert!(world.reason(0).starts_with("a task may still use its resources on c-S0;"));
+    assert_eq!(world.reason(0), "a task may still use its resources on c-S0");
     world.replace("db-0", true).unwrap();
     world.settle();
     assert_eq!(world.status()["state"], "ready");

@@ -3,43 +3,13 @@
 use agent_protocol::transfer::Scheme;
 use master_leader::state::command::moves::{MoveCommand, MoveSubject};
 use master_leader::state::services::cycle::StartReason;
-use resources::resource::{
-    Label, Persistence, Reservation, ReservationKind, VolumeMode, VolumeMount,
-};
 
-use super::backups::{cluster, policy};
-use super::recoveries::RESTORE;
+use super::world::backups::{RESTORE, cluster, policy};
+use super::world::copies::declare;
 use super::*;
 
 const DECLARED: &str = "data/db-0-data:50 data/mem:8";
 const RUNNING: &str = "data/cpus:1 data/db-0-data:50 data/mem:8 data/ports:1";
-
-/// Adds memory and a volume to a labelled reservation.
-fn declare(world: &mut World, number: u32, id: &str) {
-    let reservation = Reservation {
-        kind: ReservationKind::Dynamic,
-        role: Role::parse("data").unwrap(),
-        principal: world.principal.clone(),
-        labels: vec![Label { key: "holdfast.name".into(), value: Some("r".into()) }].into(),
-    };
-    let reserved = |text: &str| plain(text).remove(0).push_reservation(reservation.clone());
-    let disk = Disk {
-        persistence: Some(Persistence {
-            id: id.parse().unwrap(),
-            principal: world.principal.clone(),
-        }),
-        volume: Some(VolumeMount { container_path: "other".to_owned(), mode: VolumeMode::Rw }),
-        ..Disk::default()
-    };
-    let volumes = vec![Resource { disk: Some(disk.into()), ..reserved("disk:50") }];
-    let resources = vec![reserved("disk:50"), reserved("mem:8")];
-    for it in [Operation::Reserve { resources, source: Vec::new() }, Operation::Create { volumes }]
-    {
-        let id = world.fresh_id();
-        world.apply(rig::operate(agent(number), id.as_str(), it));
-    }
-    world.obey();
-}
 
 fn borrowing(keys: &Value) -> World {
     let mut world = cluster();

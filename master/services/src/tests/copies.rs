@@ -7,8 +7,7 @@ use master_leader::state::reservations::copies::CopyState::{Current, InDoubt, Tr
 use master_leader::state::reservations::copies::{CopyState, Doubt};
 use resources::types::id::Seq;
 
-use super::backups::{backed_up, policy};
-use super::recoveries::{RECOVER, RESTORE};
+use super::world::backups::{RECOVER, RESTORE, backed_up, policy};
 use super::*;
 
 type Steps = fn(&mut World);
@@ -284,9 +283,7 @@ fn instance_with_backups_does_not_start_empty_without_its_agent() {
     [0, 2].into_iter().for_each(|number| world.rejoin(&lost, number));
     world.finish(true).unwrap();
     assert_eq!((world.runs_on(), states(&world)), (vec![], vec![]));
-    // The restored masters have yet to scan the backups.
-    let step = "you cannot yet start db-0 on its newest usable backup";
-    assert!(world.reason(0).contains(step), "{}", world.reason(0));
+    assert_eq!(world.reason(0), "its data was not restored (see `holdfast backup jobs`)");
     world.rejoin(&lost, 1);
     assert_eq!(world.runs_on(), [agent(1)]);
 }

@@ -1,7 +1,5 @@
 //! Compares passes and budgets that leave out settled instances with those of a whole service.
 
-use master_leader::state::services::Scope;
-use master_leader::state::services::budget::Budget;
 use master_leader::state::services::definition::PEERS_MAX;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -9,25 +7,6 @@ use proptest::prelude::*;
 use super::*;
 
 const NAMES: [&str; 6] = ["db-0", "db-1", "db-2", "db-3", "db-4", "db-5"];
-
-/// Returns a pass with the memory after it. Every test of the scheduler plans through this.
-pub(super) fn checked_plan(
-    context: &Context<'_>,
-    memory: &Memory,
-    offers: &[Offer],
-    number: u64,
-) -> (Plan, Memory) {
-    let Context { state, service, .. } = *context;
-    assert_eq!(state.budget(service), Budget::new(state, service, &state.roster(service)));
-    let (mut partial, mut full) = (memory.clone(), memory.clone());
-    let planned = plan(context, &mut partial, offers, number);
-    if state.sample(service, &memory.unsettled) != state.sample(service, &Scope::All) {
-        full.unsettled = Scope::All;
-        assert_eq!(planned, plan(context, &mut full, offers, number));
-        assert_eq!(format!("{partial:?}"), format!("{full:?}"));
-    }
-    (planned, partial)
-}
 
 fn keys(kind: u32) -> Value {
     let mut keys = match kind {

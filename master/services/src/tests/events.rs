@@ -5,8 +5,7 @@ use master_leader::state::events::EVENTS_MAX;
 use resources::task::restarts::Restarts;
 use resources::task::{StatusSource, TaskStatus};
 
-use super::backups::{cluster, fail, policy};
-use super::recoveries::{RECOVER, RESTORE};
+use super::world::backups::{RECOVER, RESTORE, cluster, fail, policy};
 use super::*;
 use crate::events::sentence;
 

@@ -15,7 +15,8 @@ use master_leader::state::command::restore::RestoreCommand;
 use master_leader::state::reservations::copies::CopyState;
 use resources::types::id::VolumeId;
 
-use super::recoveries::{KEEP_RETURNED, NEWEST, RECOVER, RESTORE, current};
+use super::recoveries::current;
+use super::world::backups::{KEEP_RETURNED, NEWEST, RECOVER, RESTORE};
 use super::*;
 
 /// The data in the backup, the upload, or the volume from before a recovery.

@@ -83,7 +83,7 @@ fn agents_that_have_yet_to_find_a_new_leader_degrade_nothing() {
     assert_eq!(world.reason(0), "its agent c-S0 is reconnecting after a change of leader");
     world.is_new_leader = false;
     assert_eq!(world.status()["state"], "degraded");
-    world.assert_reason(0, "(gives up data): `holdfast service replace db-0 --lost c-S0`");
+    world.assert_reason(0, "its agent c-S0 is disconnected");
 }
 
 #[test]

@@ -9,8 +9,7 @@ use agent_protocol::transfer::JobId;
 use master_leader::state::command::backup::{BackupCommand, JobAction, JobError};
 use master_leader::state::jobs::backups::{Catalog, Purpose};
 
-use super::backups::{cluster, damage, fail, policy, snapshot, succeed};
-use super::recoveries::RESTORE;
+use super::world::backups::{RESTORE, cluster, damage, fail, policy, snapshot, succeed};
 use super::*;
 
 const BACK_UP: JobAction = JobAction::Backup(0);

@@ -2,7 +2,6 @@
 
 use agent_protocol::backup::WorkStatus;
 use agent_protocol::disk::FailedDisk;
-use agent_protocol::message::Registration;
 use agent_protocol::transfer::JobId;
 use master_leader::state::command::backup::{
     BackupCommand, DataSource, JobAction, PassOutcome, RestoreRequest,
@@ -11,15 +10,10 @@ use master_leader::state::command::restore::RestoreCommand;
 use master_leader::state::services::definition::Definition;
 use resources::resource::value::Scalar;
 
-use super::backups::{backed_up, fail, policy, succeed};
+use super::world::backups::{
+    KEEP_RETURNED, NEWEST, RECOVER, RESTORE, backed_up, fail, policy, succeed,
+};
 use super::*;
-
-pub(super) const NEWEST: RestoreRequest =
-    RestoreRequest { index: 0, source: DataSource::Newest, target: None, overrides_budget: false };
-pub(super) const RESTORE: JobAction = JobAction::Restore(NEWEST);
-pub(super) const RECOVER: JobAction = JobAction::Recover { restore: NEWEST, is_confirmed: true };
-pub(super) const KEEP_RETURNED: JobAction =
-    JobAction::KeepReturned { index: 0, overrides_budget: false };
 
 fn keys(changes: &Value) -> Value {
     let mut keys = policy(&json!({}));
@@ -33,26 +27,11 @@ pub(super) fn current() -> World {
 }
 
 impl World {
-    pub(super) fn recover_and_return(&mut self) {
-        self.disconnected.insert(agent(0));
-        self.start_job(RECOVER).unwrap();
-        self.complete_jobs();
-        self.disconnected.clear();
-        self.settle();
-    }
-
     pub(super) fn clone_as(&self, name: &str) -> JobAction {
         let stored =
             self.state.backed_up_definition(&Role::parse("data").unwrap(), "db", None).unwrap();
         let definition = Box::new(Definition { name: name.to_owned(), ..stored });
         JobAction::Clone { definition, backup: None }
-    }
-
-    pub(super) fn complete_jobs(&mut self) {
-        for _ in 0..2 {
-            self.work(succeed);
-            self.settle();
-        }
     }
 
     /// Lists all volumes, with `*` after one in use, `!` if in the trash and `?` if superseded.
@@ -75,19 +54,6 @@ impl World {
         let all = self.state.agent(&agent(0)).unwrap().total.volumes();
         let volumes = all.min_by_key(|it| it.volume_id()).into_iter().cloned().collect();
         self.apply(CommandKind::Safeguard { agent_id: agent(0), volumes, action });
-    }
-
-    /// Restarts the first agent's machine.
-    fn reboot(&mut self, loses_disk: bool) {
-        let known = self.state.agent(&agent(0)).unwrap();
-        self.apply(CommandKind::RegisterAgent(Box::new(Registration {
-            agent_id: Some(agent(0)),
-            boot_counter: known.boot_counter + 1,
-            applied_seq: known.confirmed_seq,
-            resources_digest: known.confirmed().digest(),
-            unavailable: known.total.volumes().filter(|_| loses_disk).cloned().collect(),
-            ..rig::registration(known.checkpoint_id.as_str(), plain(AGENT))
-        })));
     }
 }
 
@@ -207,7 +173,7 @@ fn report_from_before_a_restart_of_the_agent_switches_nothing() {
     let mut world = current();
     world.start_job(RESTORE).unwrap();
     world.work(|_| WorkStatus::Running);
-    world.reboot(false);
+    world.reboot(0, false);
     for (boot_counter, phase) in [(1, "RUNNING"), (2, "FINISHED")] {
         let (job_id, outcome) = (JobId(2), Box::new(PassOutcome::Done));
         world.apply(CommandKind::Backup(BackupCommand::Report {
@@ -248,7 +214,7 @@ fn recovery_needs_a_loss_and_a_confirmation_and_never_starts_empty() {
     let losses: [fn(&mut World); 3] = [
         |it| _ = it.disconnected.insert(agent(0)),
         |it| it.apply(CommandKind::MarkGone { agent_id: agent(0) }),
-        |it| it.reboot(true),
+        |it| it.reboot(0, true),
     ];
     for lose in losses {
         let mut world = current();
@@ -256,7 +222,6 @@ fn recovery_needs_a_loss_and_a_confirmation_and_never_starts_empty() {
         lose(&mut world);
         world.outdated.insert(agent(1));
         world.settle();
-        assert!(world.reason(0).contains("service recover db-0"), "{}", world.reason(0));
         world.refuses_job(JobAction::Recover { restore: NEWEST, is_confirmed: false }, "--yes");
         world.start_job(RECOVER).unwrap();
         world.work(fail);
@@ -453,10 +418,10 @@ fn recovery_notices_that_the_lost_disk_is_back() {
     let mut world = current();
     let source =
         |it: &World| Some(it.state.intact_source(it.state.find_job(JobId(2))?)?.id.clone());
-    world.reboot(true);
+    world.reboot(0, true);
     world.start_job(RECOVER).unwrap();
     assert_eq!(source(&world), None);
-    world.reboot(false);
+    world.reboot(0, false);
     assert_eq!(source(&world), Some(agent(0)));
     world.apply(CommandKind::Backup(BackupCommand::Cancel(JobId(2))));
     assert_eq!((source(&world), world.runs_on()), (None, vec![agent(0)]));

@@ -7,8 +7,9 @@ use agent_protocol::transfer::JobId;
 use master_leader::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
 use master_leader::state::services::secrets::{Encrypted, SecretCommand, SecretId};
 
-use super::backups::{cluster_at, damage, fail, policy, snapshot, succeed};
-use super::recoveries::{RECOVER, RESTORE};
+use super::world::backups::{
+    RECOVER, RESTORE, cluster_at, damage, fail, policy, snapshot, succeed,
+};
 use super::*;
 
 type Answer = fn(&BackupWork) -> WorkStatus;

@@ -1,18 +1,10 @@
 //! Tests the rules for secrets and the updates that they start. The "ciphertext" here is the value.
 
-use master_leader::state::services::secrets::{Encrypted, SecretCommand, SecretId};
+use master_leader::state::services::secrets::SecretCommand;
 use resources::types::id::{FrameworkId, TaskId};
 
+use super::world::backups::{encrypted, id};
 use super::*;
-
-fn id(role: &str, name: &str) -> SecretId {
-    SecretId::new(&Role::parse(role).unwrap(), name)
-}
-
-fn encrypted(key: &str, value: &str) -> Encrypted {
-    let fingerprint = format!("{key}{value}").into_bytes().into();
-    Encrypted { key_id: key.to_owned(), fingerprint, bytes: value.as_bytes().into() }
-}
 
 fn uses(name: &str) -> Value {
     json!({"instances": 3, "placement": {"spread": "agent"}, "env": {"PW": {"secret": name}}})
@@ -26,19 +18,6 @@ fn deployed() -> World {
 }
 
 impl World {
-    pub(super) fn set_secret(&mut self, role: &str, name: &str, value: &str) -> Result<(), String> {
-        self.change_secret(SecretCommand::Set {
-            id: id(role, name),
-            value: encrypted("k1", value),
-            fingerprints: ["k1", "k2"].map(|key| encrypted(key, value).fingerprint).into(),
-            is_text: !value.contains('\0'),
-        })
-    }
-
-    fn change_secret(&mut self, command: SecretCommand) -> Result<(), String> {
-        self.try_apply(CommandKind::Secret(Box::new(command)))
-    }
-
     fn secret_holder(&self, index: u32) -> (AgentId, FrameworkId, TaskId) {
         let service = self.state.service("db").unwrap();
         let task = self.state.live_tasks(service)[&index];
@@ -170,7 +149,7 @@ fn a_new_value_replaces_one_whose_key_is_lost() {
 
 #[test]
 fn the_password_of_a_deleted_services_backups_is_deleted_only_by_force() {
-    let mut world = backups::backed_up(&backups::policy(&json!({})));
+    let mut world = world::backups::backed_up(&world::backups::policy(&json!({})));
     let forced = SecretCommand::ForceDelete(id("data", "key"));
     assert!(world.change_secret(forced.clone()).unwrap_err().contains("used by service 'db'"));
     world.request(ServiceAction::Delete { deletes_volumes: true }).unwrap();

@@ -12,7 +12,7 @@ use resources::cluster::quota::{Quota, QuotaConfig};
 use resources::resource::quantity::{Limits, Quantities};
 use resources::resource::{Reservation, ReservationKind};
 
-use super::backups::{cluster, policy};
+use super::world::backups::{cluster, policy};
 use super::*;
 
 fn role(name: &str) -> Role {

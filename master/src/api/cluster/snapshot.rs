@@ -12,6 +12,7 @@ use schema::RestoreDecision;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::advice::restore::report;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::{ApiError, RejectionError};
@@ -20,7 +21,6 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::Action;
 use crate::leader::Consistency;
-use crate::restore_report::report;
 use crate::state::command::restore::RestoreCommand;
 use crate::state::{CommandKind, State};
 

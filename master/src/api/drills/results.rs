@@ -13,7 +13,6 @@ use crate::api::render::unversioned::seconds;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::auth::Action;
-use crate::diagnostics::wall_time;
 use crate::leader::{Consistency, View};
 use crate::state::CommandKind;
 use crate::state::cluster::drill_log::DrillRecord;
@@ -35,7 +34,7 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
         failing: log.failing().map(render),
         interval_seconds: log.interval().map(|it| it.as_secs()),
         overdue_at: log.overdue_at().map(seconds),
-        overdue: log.overdue_at().is_some_and(|at| at <= wall_time()),
+        overdue: log.overdue_at().is_some_and(|at| at <= view.wall),
         unplanned_elections: view.state.elections().unplanned(),
     });
     respond::json(request, &results)

@@ -15,10 +15,10 @@ use resources::types::id::{AgentId, FrameworkId, TaskId};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
+use crate::advice::visibility::hidden_dependencies;
 use crate::api::app::App;
 use crate::api::render::task_contents;
 use crate::auth::Viewer;
-use crate::diagnostics::hidden_dependencies;
 use crate::leader::{Consistency, View};
 use crate::services::instance::Context;
 use crate::state::State;

@@ -10,13 +10,13 @@ use proto::mesos::v1::master::call::{Type, drain_agent};
 use resources::types::id::{AgentId, Principal};
 use schema::AgentPrincipal;
 
-use crate::api::advice::guard::check_advised;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::admin::{self, agent_not_found};
+use crate::api::write::advised::check_advised;
 use crate::auth::{Action, Forbidden};
 use crate::state::command::CommandKind;
 

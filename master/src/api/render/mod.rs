@@ -12,11 +12,9 @@
 //! - `selection.rs`: filtering and pagination of lists
 //! - `feed/`: the encoded events that all subscribers share
 //! - `records.rs`: RecordIO records and their responses
-//! - `absences.rs`: the reason why an agent does not serve
 //! - `task_contents.rs`: the files and variables of a service's tasks
 //! - `capabilities.rs`: the capabilities of masters and agents
 
-pub(super) mod absences;
 pub(super) mod capabilities;
 pub(super) mod feed;
 pub(super) mod lists;

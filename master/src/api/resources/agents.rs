@@ -9,10 +9,11 @@ use schema::filters::{self, GONE};
 use schema::{AgentActivation, AgentPresence, Drain, WithAbsence, WithAttributes};
 
 use super::reconcile;
+use crate::advice::faults::absences;
 use crate::api::app::App;
 use crate::api::render::respond::json;
 use crate::api::render::selection::Selection;
-use crate::api::render::{absences, typed, unversioned};
+use crate::api::render::{typed, unversioned};
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
 use crate::auth::Viewer;

@@ -16,9 +16,10 @@ use schema::{AgentState, DiskType, Label, Reservation, ReservationType, Volume, 
 use serde::Serialize;
 
 use super::agents::may_be_absent;
+use crate::advice::faults::absences;
 use crate::api::app::App;
 use crate::api::render::selection::{Selection, SortKey};
-use crate::api::render::{absences, typed};
+use crate::api::render::typed;
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
 use crate::auth::Viewer;

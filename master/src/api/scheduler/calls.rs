@@ -2,6 +2,7 @@
 //! call is valid; its result arrives on the event stream.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::response::Response;
 use http::StatusCode;
@@ -63,7 +64,12 @@ pub(super) async fn update(
     if failure.is_none_or(|it| it.status().is_client_error()) {
         let reason = failure.map(|it| it.to_body().message);
         if let Ok(view) = app.handle.view(Consistency::Stale).await {
-            app.refused_subscriptions.lock().record(&view.state, attempt, reason, view.now);
+            Arc::make_mut(&mut app.refused_subscriptions.lock()).record(
+                &view.state,
+                attempt,
+                reason,
+                view.now,
+            );
         }
     }
     outcome.map(|()| empty(StatusCode::OK))

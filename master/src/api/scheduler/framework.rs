@@ -12,10 +12,10 @@ use resources::types::id::Principal;
 use resources::types::truncate;
 
 use super::patterns;
+use crate::advice::schedulers::Attempt;
 use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::leader::constraints::offer_constraints;
-use crate::schedulers::Attempt;
 use crate::state::command::Subscription;
 
 /// The fields common to SUBSCRIBE and UPDATE_FRAMEWORK.

@@ -1,6 +1,8 @@
 //! Scheduler SUBSCRIBE: streams events, one record per chunk. A disconnect drops the stream's
 //! receiver, which notifies the leader.
 
+use std::sync::Arc;
+
 use axum::response::Response;
 use edge::media::Media;
 use futures::stream;
@@ -72,7 +74,12 @@ pub(super) async fn admit(
             Ok(admitted) => expected_rejection(&view.state, admitted).map(str::to_owned),
             Err(reason) => Some(reason.clone()),
         };
-        app.refused_subscriptions.lock().record(&view.state, attempt, reason, view.now);
+        Arc::make_mut(&mut app.refused_subscriptions.lock()).record(
+            &view.state,
+            attempt,
+            reason,
+            view.now,
+        );
     }
     Ok(admitted)
 }

@@ -10,10 +10,10 @@ use resources::types::role::Role;
 use schema::SearchPage;
 
 use super::query::{Field, Query, Row};
-use crate::api::render::absences;
+use crate::advice::faults::absences;
+use crate::advice::faults::lost_volumes;
 use crate::api::render::read_context::ReadContext;
 use crate::api::request::error::ApiError;
-use crate::diagnostics::lost_volumes;
 use crate::leader::Leadership;
 use crate::state::agents::activation::Activation;
 use crate::state::agents::presence::Presence;

@@ -12,7 +12,7 @@ use schema::SearchPage;
 
 use super::capacity::Amounts;
 use super::query::{Field, Query, Row};
-use crate::api::render::absences;
+use crate::advice::faults::absences;
 use crate::api::render::read_context::ReadContext;
 use crate::api::render::unversioned::seconds;
 use crate::api::request::error::ApiError;

@@ -8,11 +8,11 @@ use schema::{InstanceUsage, ServiceEvent, ServiceEvents, ServiceUsage, TargetGro
 use serde::Serialize;
 
 use super::definitions::find;
+use crate::advice::visibility::may_view;
 use crate::api::app::App;
 use crate::api::render::{respond, unversioned};
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
-use crate::diagnostics::may_view;
 use crate::leader::View;
 use crate::metrics::usage::of_instances;
 use crate::services::events::{is_warning, sentence};

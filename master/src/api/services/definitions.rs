@@ -11,12 +11,12 @@ use sha2::{Digest as _, Sha256};
 
 use super::old_clients;
 use super::write::{execute, json, prepare, simulate};
+use crate::advice::visibility::{is_visible, may_view};
 use crate::api::app::App;
 use crate::api::render::{respond, unversioned};
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, staleness};
-use crate::diagnostics::{is_visible, may_view};
 use crate::leader::{Consistency, View};
 use crate::services::file::{self, Document};
 use crate::state::State;

@@ -1,7 +1,6 @@
 //! Tries a caller's command without proposing it.
 
 use crate::api::request::ApiRequest;
-use crate::diagnostics::wall_time;
 use crate::leader::View;
 use crate::state::{CommandKind, Moment, Response, State};
 
@@ -12,6 +11,6 @@ pub(super) fn try_on(
     request: &ApiRequest,
     kind: CommandKind,
 ) -> Response {
-    let now = Moment { index: view.applied, clock: view.now, wall: wall_time() };
+    let now = Moment { index: view.applied, clock: view.now, wall: view.wall };
     draft.apply(now, &request.caller(None).command(Default::default(), kind)).0
 }

@@ -8,7 +8,6 @@
 //! - `draft.rs`: dry runs
 //! - `drains.rs`: `/api/v1/drains`
 //! - `secrets.rs`: `/api/v1/secrets` and `/api/v1/secret-keys`
-//! - `waits.rs`: the jobs that need attention
 
 pub(super) mod activity;
 pub(super) mod backups;
@@ -18,6 +17,5 @@ pub(super) mod drains;
 mod old_clients;
 pub(super) mod read;
 pub(super) mod secrets;
-pub(super) mod waits;
 mod warnings;
 pub(super) mod write;

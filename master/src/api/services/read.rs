@@ -5,12 +5,13 @@ use axum::response::Response;
 use resources::types::truncate;
 use schema::{DrillInstance, ServiceList, ServiceStatus};
 
-use crate::api::advice::{Adviser, is_leader, with_context};
+use crate::advice::faults::crashing_instances;
+use crate::advice::visibility::is_visible;
+use crate::advice::{Adviser, Facts};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
-use crate::diagnostics::{crashing_instances, is_visible};
 use crate::leader::View;
 use crate::services::status::status;
 use crate::state::services::{Lifecycle, Service};
@@ -22,14 +23,15 @@ pub(crate) async fn call(
 ) -> Result<Response, ApiError> {
     let consistency = request.consistency()?;
     let (view, viewer) = (app.view(request, consistency).await?, app.viewer(request));
+    let facts = app.facts(request, &view);
     let mut response = if let Some(name) = name {
         let service = view.state.service(name).filter(|it| is_visible(&viewer, it));
         let text = || format!("Service '{}' does not exist", truncate::text(name));
         let service = service.ok_or_else(|| ApiError::NotFound(text()))?;
-        let mut report = describe(app, &view, service).await;
+        let mut report = describe(app, &facts, service).await;
         // The steps take trials, so the list has only the causes. A follower lacks the sessions.
-        if is_leader(&view) && report.instances.iter().any(|it| it.reason.is_some()) {
-            Adviser::new(app, &view, viewer, [service]).annotate(service, &mut report);
+        if facts.is_leader() && report.instances.iter().any(|it| it.reason.is_some()) {
+            Adviser::new(&facts, [service]).annotate(service, &mut report);
         }
         respond::json(request, &report)?
     } else {
@@ -37,7 +39,7 @@ pub(crate) async fn call(
         let visible: Vec<&Service> =
             view.state.services().filter(|it| is_visible(&viewer, it)).collect();
         for service in visible {
-            list.services.push(describe(app, &view, service).await);
+            list.services.push(describe(app, &facts, service).await);
         }
         respond::json(request, &list)?
     };
@@ -51,7 +53,7 @@ pub(crate) fn for_drill(
     view: &View,
     request: &ApiRequest,
 ) -> Result<Response, ApiError> {
-    let viewer = app.viewer(request);
+    let (facts, viewer) = (app.facts(request, view), app.viewer(request));
     let sees_all =
         matches!(app.config.authorizer.rights(viewer.principal()), Some(Rights::Drill(_)));
     let moves = view.state.moves().filter(|it| it.ended_at.is_none());
@@ -60,21 +62,21 @@ pub(crate) fn for_drill(
     for service in view.state.services().filter(|it| it.lifecycle != Lifecycle::Deleted) {
         if sees_all || is_visible(&viewer, service) {
             let described =
-                with_context(app, view, service, |context, memory| status(context, memory, &[]).0);
-            let crashing = crashing_instances(&view.state, service);
+                facts.with_context(service, |context, memory| status(context, memory, &[]).0);
+            let crashing = crashing_instances(view, service);
             instances.extend(DrillInstance::all(&described, &moving, &crashing));
         }
     }
     respond::json(request, &instances)
 }
 
-async fn describe(app: &App, view: &View, service: &Service) -> ServiceStatus {
+async fn describe(app: &App, facts: &Facts<'_>, service: &Service) -> ServiceStatus {
     let (described, agents) =
-        with_context(app, view, service, |context, memory| status(context, memory, &[]));
+        facts.with_context(service, |context, memory| status(context, memory, &[]));
     if agents.is_empty() {
         return described;
     }
     // A new leader that is still rebuilding its allocator has no findings yet.
     let findings = app.handle.explain(&service.framework_id, &agents).await.unwrap_or_default();
-    with_context(app, view, service, |context, memory| status(context, memory, &findings).0)
+    facts.with_context(service, |context, memory| status(context, memory, &findings).0)
 }

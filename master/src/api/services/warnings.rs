@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use resources::resource::value::{Scalar, Value};
 
+use crate::advice::visibility::is_visible;
 use crate::auth::Viewer;
-use crate::diagnostics::is_visible;
 use crate::state::State;
 use crate::state::command::service::{ServiceAction, ServiceCommand};
 use crate::state::services::definition::Definition;

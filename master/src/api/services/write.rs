@@ -13,16 +13,16 @@ use serde::de::DeserializeOwned;
 use super::definitions::try_templates;
 use super::draft::try_on;
 use super::warnings;
-use crate::api::advice::guard::check_advised;
-use crate::api::advice::{Adviser, with_context};
+use crate::advice::Adviser;
+use crate::advice::visibility::hidden_dependencies;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
+use crate::api::write::advised::check_advised;
 use crate::api::write::{admin, rules};
 use crate::auth::{Action, Viewer};
-use crate::diagnostics::hidden_dependencies;
 use crate::leader::{Consistency, View};
 use crate::services::file;
 use crate::services::instance::Context;
@@ -71,8 +71,7 @@ pub(crate) async fn call(
         && let Some(service) = view.state.service(&command.name)
         && let Some(index) = service.index_of(instance)
     {
-        let adviser = Adviser::new(app, &view, app.viewer(request), []);
-        risks = adviser.on(service, |it| it.replacement_risks(index));
+        risks = Adviser::new(&app.facts(request, &view), []).replacement_risks(service, index);
     }
     let mut result = execute(app, request, &view, options, command).await?;
     result.differences.extend(risks.iter().map(|text| format!("warning: {text}")));
@@ -176,7 +175,9 @@ pub(super) fn simulate(
         && result.change == schema::ServiceChange::Created
         && let Some(service) = state.service(&command.name)
     {
-        let lines = with_context(app, view, service, |it, _| preview(&Context { state, ..*it }));
+        let lines = app
+            .facts(request, view)
+            .with_context(service, |it, _| preview(&Context { state, ..*it }));
         result.differences.extend(lines);
     }
     Ok(result)

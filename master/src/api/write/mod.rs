@@ -4,6 +4,7 @@
 //!
 //! - `admission.rs`: validates and authorizes operations
 //! - `force_destroy.rs`, `disk_full.rs`: further checks before a proposal
+//! - `advised.rs`: refuses an advised command that is run late or twice
 //! - `execute.rs`: executes operations and transactions
 //! - `rules.rs`: executes cluster-wide rules
 //! - `admin.rs`: executes administrative commands
@@ -13,6 +14,7 @@
 
 pub(super) mod admin;
 pub(super) mod admission;
+pub(super) mod advised;
 pub(super) mod disk_full;
 pub(super) mod dry_run;
 pub(super) mod execute;

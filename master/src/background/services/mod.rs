@@ -23,9 +23,11 @@ use resources::types::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use self::session::{Executor, Failure, Session, Wakeups};
+use crate::advice::Memories;
+use crate::advice::faults::unauthorized;
+use crate::advice::visibility::hidden_dependencies;
 use crate::api::App;
 use crate::auth::{Action, Viewer};
-use crate::diagnostics::{hidden_dependencies, unauthorized};
 use crate::keyring::Keyring;
 use crate::leader::{Consistency, Leadership, View};
 use crate::services::agenda::{Agenda, POLL_INTERVAL};
@@ -89,7 +91,7 @@ pub(crate) async fn run(app: Arc<App>) {
             is_running = has_ended => is_running,
             () = scheduling => true,
         };
-        app.services.memories.lock().clear();
+        *app.services.memories.lock() = Memories::default();
         let mut counts = app.services.counts.lock();
         *counts = ServiceCounts { failures: counts.failures, ..ServiceCounts::default() };
         if !is_running {
@@ -193,9 +195,9 @@ impl Driver {
         for name in names {
             let mut memories = app.services.memories.lock();
             match self.entries.get(&name) {
-                Some(entry) => memories.insert(name, Arc::clone(&entry.memory)),
-                None => memories.remove(&name),
-            };
+                Some(entry) => memories.insert_mut(name, Arc::clone(&entry.memory)),
+                None => _ = memories.remove_mut(&name),
+            }
         }
         let mut published = app.services.counts.lock();
         let failures = published.failures + std::mem::take(&mut self.counts.failures);

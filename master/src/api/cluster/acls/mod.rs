@@ -14,13 +14,13 @@ use resources::types::role::Role;
 use resources::types::shared_str::SharedStr;
 use schema::{AclSource, ActiveAcls, Permission};
 
+use crate::advice::faults;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::write::rules;
 use crate::auth::{Acls, Action, Authorizer, Forbidden};
-use crate::diagnostics;
 use crate::leader::{Consistency, View};
 use crate::state::Rule;
 use crate::state::cluster::acls::AclUpdate;
@@ -110,7 +110,7 @@ fn warning(app: &App, view: &View, acls: Option<Acls>) -> Option<HeaderValue> {
     let from_flags = || Acls::parse(app.config.authorizer.startup_json()?).ok();
     let acls = Authorizer::new(acls.or_else(from_flags)?);
     let acls = acls.with_principals(app.config.authenticator.principals());
-    let mut denied = view.state.services().filter_map(|it| diagnostics::unauthorized(&acls, it));
+    let mut denied = view.state.services().filter_map(|it| faults::unauthorized(&acls, it));
     let names: Vec<String> = denied.by_ref().take(NAMED_MAX).map(|it| it.name).collect();
     let more = if denied.next().is_some() { " and more" } else { "" };
     let text = format!(

@@ -13,13 +13,13 @@ use schema::{
 };
 use serde::de::DeserializeOwned;
 
+use crate::advice::faults;
 use crate::api::app::App;
 use crate::api::render::{respond, unversioned};
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::rules;
 use crate::auth::{Action, Credentials, Forbidden};
-use crate::diagnostics;
 use crate::leader::{Consistency, View};
 use crate::state::cluster::principals::{PrincipalAction, PrincipalRefusal, PrincipalUpdate};
 use crate::state::command::level;
@@ -184,7 +184,7 @@ fn check_owner(
     for old in state.services_of(name) {
         let service = Service { principal: Some(owner.clone()), ..old.clone() };
         if !authorizer.may(Some(owner), Action::ManageService, Some(old.definition.role.as_str()))
-            || diagnostics::unauthorized(authorizer, &service).is_some()
+            || faults::unauthorized(authorizer, &service).is_some()
         {
             return Err(refuse(
                 app,

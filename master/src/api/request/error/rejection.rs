@@ -3,6 +3,7 @@
 use http::StatusCode;
 use resources::operation::Operation;
 
+use crate::advice::visibility::is_redacted;
 use crate::auth::Viewer;
 use crate::state::TaskName;
 use crate::state::command::rejection::{Class, Rejection, list};
@@ -35,9 +36,7 @@ impl RejectionError {
         viewer: &Viewer<'_>,
         can_view: &dyn Fn(&TaskName) -> bool,
     ) -> Self {
-        let hides_tasks = !rejection.tasks().iter().all(can_view);
-        let is_redacted =
-            hides_tasks || !rejection.resources().into_iter().all(|r| viewer.can_view(r));
+        let is_redacted = is_redacted(&rejection, viewer, can_view);
         Self { rejection, index: None, is_redacted, is_from_leader: false, operation: "DESTROY" }
     }
 

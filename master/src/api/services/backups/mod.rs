@@ -11,5 +11,5 @@ mod read;
 mod warnings;
 mod write;
 
-pub(crate) use self::read::{health, job, jobs, list, obstacle};
+pub(crate) use self::read::{health, job, jobs, list};
 pub(crate) use self::write::{cancel, complete_upload, start, started};

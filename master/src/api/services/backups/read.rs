@@ -8,16 +8,14 @@ use axum::response::Response;
 use schema::{BackupJob, BackupJobState, build, filters};
 
 use super::warnings::warnings;
+use crate::advice::faults::{self, obstacles};
 use crate::api::app::App;
-use crate::api::moves::{Obstacle, WaitCause, agent_obstacle, budget_obstacle};
 use crate::api::render::selection::Selection;
 use crate::api::render::{respond, unversioned};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::diagnostics;
-use crate::leader::{Leadership, View};
+use crate::leader::View;
 use crate::state::State;
-use crate::state::command::service::Disruption;
 use crate::state::jobs::backups::{Backup, Job, JobPhase, Proof};
 
 /// Handles `GET /api/v1/backups`.
@@ -38,7 +36,7 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
 /// Handles `GET /api/v1/backup-health`.
 pub(crate) fn health(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
     let selection = Selection::of(request, filters::BACKUP_HEALTH)?;
-    let all = diagnostics::backups(view, Some(&app.viewer(request)));
+    let all = faults::backups(view, Some(&app.viewer(request)));
     selection.respond(request, all.into_iter().map(|it| ([it.instance.clone(), String::new()], it)))
 }
 
@@ -125,7 +123,7 @@ pub(super) fn describe(view: &View, state: &State, job: &Job) -> BackupJob {
         JobPhase::Cancelled => (BackupJobState::Cancelled, None),
         JobPhase::Failed(_) => (BackupJobState::Failed, None),
     };
-    let obstacle = obstacle(view, job);
+    let obstacle = obstacles::of_backup_job(view, job);
     let reason = match &job.phase {
         JobPhase::Failed(error) => Some(error.to_string()),
         JobPhase::Preparing => {
@@ -158,28 +156,4 @@ pub(super) fn describe(view: &View, state: &State, job: &Job) -> BackupJob {
         started_at: unversioned::seconds(job.started_at),
         ended_at: job.ended_at.map(unversioned::seconds),
     }
-}
-
-/// Returns the reason that a running job needs attention. Only the leader can tell.
-pub(crate) fn obstacle(view: &View, job: &Job) -> Option<Obstacle> {
-    if !job.is_running() || !matches!(view.leadership, Leadership::Leading { .. }) {
-        return None;
-    }
-    if let Some(agent) = view.state.intact_source(job).filter(|it| view.is_connected(&it.id)) {
-        let (agent_id, id) = (agent.id.to_string(), job.id);
-        let reason = format!(
-            "replacing the volumes on agent {agent_id}, which is back and may have newer data; to \
-             start on them instead, run `holdfast backup cancel {id}`"
-        );
-        return Some((WaitCause::VolumesReturned { agent_id }, reason));
-    }
-    if let Some(obstacle) = agent_obstacle(view, &job.agent) {
-        return Some(obstacle);
-    }
-    if job.phase == JobPhase::Stopping && !job.is_forced && job.group.is_none() {
-        let instance = (view.state.service(&job.service)?, job.index);
-        return budget_obstacle(view, instance, Disruption::Restore);
-    }
-    let WorkStatus::Retrying(error) = &view.job_progress(job)?.status else { return None };
-    Some((WaitCause::Retrying, format!("retrying after an error: {error}")))
 }

@@ -13,8 +13,7 @@ use schema::StartedBackupJobs;
 
 use super::parse::Parser;
 use super::read;
-use crate::api::advice::copies::keep_risk;
-use crate::api::advice::guard::check_advised;
+use crate::advice::steps::keep_risk;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
@@ -25,8 +24,8 @@ use crate::api::services::draft::try_on;
 use crate::api::services::secrets;
 use crate::api::services::write::{authorize_definition, json};
 use crate::api::write::admin;
+use crate::api::write::advised::check_advised;
 use crate::auth::Action;
-use crate::diagnostics;
 use crate::leader::{Consistency, View};
 use crate::state::command::backup::{BackupCommand, DataSource, JobAction, JobRequest};
 use crate::state::command::{CommandKind, level};
@@ -173,7 +172,7 @@ async fn execute(
 fn check_registered(request: &ApiRequest, view: &View, wanted: JobRequest) -> Result<(), ApiError> {
     // Until this leader's announcement is applied, the state has the time of an earlier election.
     let election = view.leader().filter(|it| it.term == view.term);
-    let age = election.map(|it| diagnostics::age(it.elected_at));
+    let age = election.map(|it| view.wall.since(it.elected_at));
     let is_accepted = |wanted| {
         let kind = CommandKind::Backup(BackupCommand::Start(Box::new(wanted)));
         let response = try_on(&mut State::clone(&view.state), view, request, kind);

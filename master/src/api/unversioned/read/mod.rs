@@ -21,7 +21,6 @@ use http::header::CONTENT_TYPE;
 use raft::Stage;
 
 use crate::api::app::App;
-use crate::api::render::absences;
 use crate::api::render::offers::Offers;
 use crate::api::render::read_context::{OwnedReadContext, ReadContext};
 use crate::api::render::respond::{json, streamed};
@@ -31,7 +30,6 @@ use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::redirect::LeaderLocation;
 use crate::auth::Action;
-use crate::diagnostics;
 use crate::leader::Consistency;
 use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals, cluster, owners, usage};
 
@@ -40,6 +38,8 @@ pub(crate) use self::state::state;
 pub(crate) use self::summary::state_summary;
 pub(crate) use self::targets::host_targets;
 pub(crate) use self::tasks::tasks;
+use crate::advice::faults;
+use crate::advice::faults::absences;
 
 /// Returns 200 while the process is running.
 pub(crate) fn health() -> Response {
@@ -139,10 +139,10 @@ async fn metric_inputs(app: &App, request: &ApiRequest) -> MetricInputs {
             let offers = Offers::fetch(&app.handle).await;
             let offered = offers.iter().map(|offer| (&offer.role, &offer.resources));
             inputs.state = StateTotals::for_leader(&view.state, offered);
-            inputs.diagnostics = diagnostics::collect(&view, &app.config.authorizer, None);
-            inputs.hung_disks = diagnostics::hung_disks(&view);
-            inputs.failed_disks = diagnostics::failed_disks(&view);
-            inputs.backups = diagnostics::backups(&view, None);
+            inputs.diagnostics = faults::collect(&view, &app.config.authorizer, None);
+            inputs.hung_disks = faults::hung_disks(&view);
+            inputs.failed_disks = faults::failed_disks(&view);
+            inputs.backups = faults::backups(&view, None);
             // No rule on roles lists the `monitor` of 0.2.0, which must keep its alerts.
             let viewer = app.viewer(request);
             let is_filtered = app.config.authorizer.is_listed(viewer.principal(), Action::ViewRole);
@@ -181,7 +181,7 @@ pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response,
     let mut samples = metrics::samples(&inputs, &app.counters);
     if let Ok(view) = app.handle.view(Consistency::Stale).await {
         let members = targets::members(app, &view.state);
-        samples.extend(cluster::samples(&view.state, members, app.has_lost_members));
+        samples.extend(cluster::samples(&view, members, app.has_lost_members));
         if inputs.is_leader {
             let absent = view.state.agents().filter_map(|it| absences::render(&view, it));
             samples.extend(metrics::agents::absences(absent.collect()));

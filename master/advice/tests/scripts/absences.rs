@@ -1,0 +1,45 @@
+//! Tests the kinds of absences.
+
+use std::time::Duration;
+
+use master_advice::faults::absences::render;
+use master_leader::state::agents::activation::Drain;
+use master_leader::state::{Activation, Away, Presence, Silence};
+use resources::types::time::Timestamp;
+
+use crate::world::World;
+
+#[test]
+fn an_agent_is_lost_only_after_its_timeout_and_never_while_drained() {
+    use schema::AbsenceKind::{Brief, Lost, Planned};
+
+    let (mut view, at) =
+        (World::new(&[""]).view(), |it| Timestamp::default() + Duration::from_secs(it));
+    (view.now, view.wall) = (at(1_000), at(1_000));
+    (view.sessions, view.agent_timeout) = (Default::default(), Duration::from_secs(75));
+    let mut agent = view.state.agents().next().unwrap().clone();
+    let away = |end| Presence::Away(Away { epoch: 1, since: at(990), deadline: at(end) });
+    for (presence, awaited_from, expected) in [
+        (Presence::Present, None, Brief),
+        (away(1_001), Some(100), Brief),
+        (away(1_000), Some(925), Lost),
+        (away(1_000), None, Lost),
+        (Presence::Unreachable { since: at(1_000) }, None, Lost),
+        (Presence::Unregistered { at: at(926) }, None, Brief),
+        (Presence::Unregistered { at: at(925) }, None, Lost),
+        // Its drain or maintenance has just ended.
+        (Presence::Unreachable { since: at(200) }, Some(990), Brief),
+        (Presence::Unregistered { at: at(100) }, Some(990), Brief),
+    ] {
+        (agent.presence, agent.activation) = (presence, Activation::Active);
+        agent.absences.silence =
+            awaited_from.map(|it| Silence { since: at(100), awaited_from: at(it) });
+        assert_eq!(render(&view, &agent).unwrap().kind, expected, "{presence}");
+        assert_eq!(view.awaits(&agent), expected == Brief, "{presence}");
+        let drain = Drain { max_grace: None, mark_gone: false, since: at(400) };
+        agent.activation = Activation::Drained(drain);
+        let drained = render(&view, &agent).unwrap();
+        assert_eq!((drained.kind, &*drained.describe(1e3)), (Planned, "in a drain for 10 min"));
+        assert!(view.awaits(&agent));
+    }
+}

@@ -1,0 +1,18 @@
+//! Tests the advice on states that the real state machine and scheduler have produced.
+//!
+//! - `leader.rs`: the facts that a leader would have
+//! - `lines.rs`: the commands of the golden scripts in `testscripts/`
+//! - `members.rs`: the steps after the loss of a member, and the way back from a replacement
+//! - `reasons.rs`: the steps in the status of a service
+//! - `absences.rs`: the kinds of absences
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod absences;
+#[path = "../../../state/tests/scripts/golden.rs"]
+mod golden;
+mod leader;
+mod lines;
+mod members;
+mod reasons;
+#[path = "../../../services/src/tests/world/mod.rs"]
+mod world;
