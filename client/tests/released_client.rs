@@ -10,6 +10,13 @@ mod release_ff94c85b {
     include!("../../tests/data/release-ff94c85b/client.rs.in");
 }
 
+#[allow(warnings, clippy::all, clippy::pedantic, reason = "generated, and never called")]
+mod release_0bda1998 {
+    use holdfast_client as client;
+
+    include!("../../tests/data/release-0bda1998/client.rs.in");
+}
+
 /// The generated program only imports this macro.
 #[test]
 fn build_macro_takes_both_forms_of_a_field() {

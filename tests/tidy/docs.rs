@@ -16,7 +16,8 @@ const RELEASED_FLAGS: &str = concat!(
     include_str!("../data/release-604c3a8e/flags.txt"),
     include_str!("../data/release-7a9f6a56/flags.txt"),
     include_str!("../data/release-aa4a335e/flags.txt"),
-    include_str!("../data/release-ff94c85b/flags.txt")
+    include_str!("../data/release-ff94c85b/flags.txt"),
+    include_str!("../data/release-0bda1998/flags.txt")
 );
 const GUIDE: &str = "docs/operate/alerts.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";

@@ -15,12 +15,12 @@ DEADLINE_SECONDS = 60
 SCHEDULER = "/api/v1/scheduler"
 
 
-def until(what: str, look: Callable[[], Any]) -> Any:
+def until(what: str, look: Callable[[], Any], seconds: int = DEADLINE_SECONDS) -> Any:
     """Polls `look` and returns its first true result."""
-    deadline, pause = time.monotonic() + DEADLINE_SECONDS, 0.01
+    deadline, pause = time.monotonic() + seconds, 0.01
     while not (found := look()):
         if time.monotonic() > deadline:
-            sys.exit(f"not after {DEADLINE_SECONDS} s: {what}")
+            sys.exit(f"not after {seconds} s: {what}")
         time.sleep(pause)
         pause = min(1.5 * pause, 0.25)
     return found

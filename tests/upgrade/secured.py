@@ -1,5 +1,5 @@
 """Runs a released binary as a cluster with TLS and ACLs, and archives its data. Shared by
-`pin-restores`, `pin-teams` and `pin-declared`."""
+`pin-restores`, `pin-teams`, `pin-declared` and `pin-self-managed`."""
 
 import argparse
 import hashlib
@@ -21,6 +21,7 @@ from api import Json, until
 FOLDER = Path("/tmp/holdfast-release")
 HOSTNAME = "release-host"
 MASTERS = ["127.0.3.1", "127.0.3.2", "127.0.3.3"]
+JOINED_MASTER = "127.0.3.4"
 AGENT, JOINED = "127.0.3.11", "127.0.3.12"
 # A target must be absolute. This one follows the agent's working directory to the test's folder.
 TARGET = "/proc/self/cwd/backups"
@@ -53,6 +54,8 @@ class Cluster:
             "NO_FAKE_STAT": "1",
         }
         self.operator: dict[str, str] = {}
+        # Further lines for the configuration of each agent.
+        self.agent_lines: dict[str, str] = {}
 
     def cli(self, line: str, text: str = "", check: bool = True) -> str:
         command, environment = ["./holdfast", *line.split()], self.environment | self.operator
@@ -65,7 +68,7 @@ class Cluster:
 
     def start(self, *hosts: str) -> None:
         for host in hosts:
-            kind = "master" if host in MASTERS else "agent"
+            kind = "agent" if host in (AGENT, JOINED) else "master"
             command = [FOLDER / "holdfast", kind, f"--config=cluster/hosts/{host}/{kind}.toml"]
             command += [f"--work-dir={FOLDER}/data/{host}"]
             if kind == "agent":
@@ -90,25 +93,35 @@ class Cluster:
 
         until("the agents", lambda: count_active() == count)
 
+    def configure_master(self, host: str) -> None:
+        config = Path(f"cluster/hosts/{host}/master.toml")
+        text = config.read_text().replace(f":{self.port + 1000}", f":{self.peer_port}")
+        config.write_text(f'{text}peer-listen = "{host}:{self.peer_port}"\n')
+
+    def configure_agent(self, host: str) -> None:
+        with open(f"cluster/hosts/{host}/agent.toml", "a") as config:
+            config.write('resources = "cpus:4;mem:4096;disk:256;ports:[31000-32000]"\n')
+            config.write(f'backup-dirs = "{FOLDER}/backups"\nbackup-timeout = "1hrs"\n')
+            config.write(self.agent_lines.get(host, ""))
+
     def create(self, flags: str = "") -> None:
         hosts = f"--masters {','.join(MASTERS)} --agents {AGENT}"
         self.cli(f"init --in-place --out cluster --port {self.port} {hosts} {flags}")
-        for config in Path("cluster/hosts").glob("*/master.toml"):
-            text = config.read_text().replace(f":{self.port + 1000}", f":{self.peer_port}")
-            config.write_text(f'{text}peer-listen = "{config.parent.name}:{self.peer_port}"\n')
+        for host in MASTERS:
+            self.configure_master(host)
         self.operator = {
             "HOLDFAST_MASTER": ",".join(f"{host}:{self.port}" for host in MASTERS),
             "HOLDFAST_CREDENTIAL": "cluster/clients/operator.json",
             "HOLDFAST_TLS_CA": "cluster/clients/ca.pem",
         }
-        configure_agent(AGENT)
+        self.configure_agent(AGENT)
         self.start(*MASTERS, AGENT)
         self.wait_for_agents(1)
 
     def join(self) -> None:
         token = self.read(f"token create --host {JOINED} --certificate-ttl 1h")["token"]
         self.cli(f"join {MASTERS[0]}:{self.port} --token {token} --out cluster/hosts/{JOINED}")
-        configure_agent(JOINED)
+        self.configure_agent(JOINED)
         self.start(JOINED)
         self.wait_for_agents(2)
 
@@ -117,9 +130,13 @@ class Cluster:
         self.cli("secret set password --role db --from-file -", "pinned secret")
         self.cli("secret set backup-key --role db --from-file -", "test-password")
         self.cli("secret set hidden --role web --from-file -", "of another team")
-        team = self.read("principal create alice --role db")
-        credential = {key: team[key] for key in ("principal", "secret")}
-        Path("alice.json").write_text(json.dumps(credential))
+        self.add_principal("alice", "--role db")
+
+    def add_principal(self, name: str, flags: str) -> None:
+        """Creates a principal, and writes its credential to NAME.json."""
+        created = self.read(f"principal create {name} {flags}")
+        credential = {key: created[key] for key in ("principal", "secret")}
+        Path(f"{name}.json").write_text(json.dumps(credential))
 
     def write(self, service: str, row: str) -> None:
         self.cli(f"task exec -i {service}-0 -- tee data/row", f"{service} {row}\n")
@@ -169,12 +186,6 @@ class Cluster:
         Path(name, "answers.json").write_text(json.dumps(answers, indent=1))
 
 
-def configure_agent(host: str) -> None:
-    with open(f"cluster/hosts/{host}/agent.toml", "a") as config:
-        config.write('resources = "cpus:4;mem:4096;disk:256;ports:[31000-32000]"\n')
-        config.write(f'backup-dirs = "{FOLDER}/backups"\nbackup-timeout = "1hrs"\n')
-
-
 def list_flags(cluster: Cluster) -> str:
     """Returns a line for each man page: the command, a colon, and its flags."""
     cluster.cli("man --dir man")
@@ -199,8 +210,9 @@ def main(description: str, port: int, record: Callable[[Cluster], None], paths: 
     if os.geteuid() != 0 or not restic or not faketime:
         sys.exit("This script needs root, restic and the package libfaketime.")
     if socket.gethostname() != HOSTNAME:
-        rename = f'hostname {HOSTNAME} && exec "$@"'
-        os.execvp("unshare", ["unshare", "--uts", "sh", "-c", rename, "sh", *sys.argv])
+        # In its own network, a script may change the routes.
+        prepare = f'hostname {HOSTNAME} && ip link set lo up && exec "$@"'
+        os.execvp("unshare", ["unshare", "--uts", "--net", "sh", "-c", prepare, "sh", *sys.argv])
     output, cluster = flags.output.resolve(), Cluster(faketime, port)
     (FOLDER / "backups").mkdir(parents=True)
     shutil.copy(flags.program, FOLDER / "holdfast")

@@ -240,13 +240,19 @@ mod tests {
     /// `oasdiff` has no such rule, because the requests of a released program stay valid.
     #[test]
     fn released_keys_keep_their_type_in_go() {
-        let pinned = include_str!("../../../../tests/data/release-ff94c85b/openapi.json");
-        let (released, current) = (serde_json::from_str::<Value>(pinned).unwrap(), document());
+        let pinned = [
+            include_str!("../../../../tests/data/release-ff94c85b/openapi.json"),
+            include_str!("../../../../tests/data/release-0bda1998/openapi.json"),
+        ];
+        let releases = pinned.map(|it| serde_json::from_str::<Value>(it).unwrap());
+        let current = document();
         let is_plain = |schema: &Value, key: &str| {
             schema["required"].as_array().is_some_and(|it| it.contains(&json!(key)))
                 || schema["properties"][key][NO_GO_POINTER] == true
         };
-        for (name, old) in released["components"]["schemas"].as_object().unwrap() {
+        for (name, old) in
+            releases.iter().flat_map(|it| it["components"]["schemas"].as_object().unwrap())
+        {
             let new = &current["components"]["schemas"][name];
             for (key, _) in old["properties"].as_object().into_iter().flatten() {
                 assert_eq!(is_plain(new, key), is_plain(old, key), "{name}.{key}");

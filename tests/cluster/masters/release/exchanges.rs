@@ -202,3 +202,8 @@ async fn replay(release: &str) {
 async fn answers_the_requests_of_release_ff94c85b() {
     replay("ff94c85b").await;
 }
+
+#[tokio::test]
+async fn answers_the_requests_of_release_0bda1998() {
+    replay("0bda1998").await;
+}

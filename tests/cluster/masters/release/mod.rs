@@ -5,7 +5,8 @@
 //! - `teams.rs`: the same for release aa4a335e, with a team's record and a waiting `leave`
 //! - `declared.rs`: the same for release ff94c85b, with declared volumes and a moved reservation
 //! - `upgrade.rs`: that cluster before and after `holdfast upgrade finish`
-//! - `secured.rs`: runs the clusters of those three
+//! - `self_managed.rs`: the self-managed cluster of release 0bda1998, and its keys file
+//! - `secured.rs`: runs the clusters of those four
 //! - `exchanges.rs`: replays a release's HTTP requests, whose answers `pattern.rs` compares
 
 mod declared;
@@ -13,6 +14,7 @@ mod exchanges;
 mod pattern;
 mod restores;
 mod secured;
+mod self_managed;
 mod teams;
 mod upgrade;
 

@@ -18,8 +18,8 @@ use crate::support::wait;
 
 /// The folder that the release's configuration files name.
 const RECORDED_FOLDER: &str = "/tmp/holdfast-release";
-/// The addresses are part of the log and the certificates.
-const MASTERS: [&str; 3] = ["127.0.3.1", "127.0.3.2", "127.0.3.3"];
+/// The ids and hosts from `holdfast init`. The addresses are part of the log and the certificates.
+const MASTERS: [(u64, &str); 3] = [(1, "127.0.3.1"), (2, "127.0.3.2"), (3, "127.0.3.3")];
 /// S0 is from `holdfast init`, and S1 has joined with a token.
 const AGENTS: [&str; 2] = ["127.0.3.11", "127.0.3.12"];
 /// The flag for the team of the role `db`.
@@ -34,7 +34,7 @@ pub(super) struct Pinned {
 }
 
 /// Points the configuration files at `dir`, and lists the processes that use them.
-fn layout(dir: &str, port: u16) -> Layout {
+fn layout(dir: &str, port: u16, masters: [(u64, &str); 3]) -> Layout {
     let argv = |kind: &str, host: &str| {
         let config = format!("{dir}/cluster/hosts/{host}/{kind}.toml");
         let text = fs::read_to_string(&config).unwrap();
@@ -46,7 +46,7 @@ fn layout(dir: &str, port: u16) -> Layout {
             format!("--work-dir={dir}/data/{host}"),
         ]
     };
-    let masters = (1..).zip(MASTERS).map(|(id, host)| MasterEntry {
+    let masters = masters.map(|(id, host)| MasterEntry {
         id,
         http: format!("{host}:{port}"),
         peer: format!("{host}:{}", port + 2),
@@ -63,13 +63,26 @@ fn layout(dir: &str, port: u16) -> Layout {
         log: format!("{dir}/{host}.log"),
         argv: argv("agent", host),
     });
-    Layout { masters: masters.collect(), agents: agents.into() }
+    Layout { masters: masters.into(), agents: agents.into() }
 }
 
 impl Pinned {
     /// Unpacks an archive, and selects one set of its work directories. The cluster was recorded on
     /// three ports from `port` on.
     pub(super) async fn unpack(archive: &[u8], port: u16, set: &str) -> Self {
+        let this = Self::unpack_with_masters(archive, port, set, MASTERS).await;
+        // All hosts' certificates have expired. The joined agent has to renew its own.
+        this.run("init renew --out cluster");
+        this
+    }
+
+    /// Does the same for other masters, and leaves the expired certificates to the hosts.
+    pub(super) async fn unpack_with_masters(
+        archive: &[u8],
+        port: u16,
+        set: &str,
+        masters: [(u64, &str); 3],
+    ) -> Self {
         let ports = lock_ports(port).await;
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path();
@@ -78,12 +91,10 @@ impl Pinned {
         tar::Archive::new(GzDecoder::new(archive)).unpack(dir).unwrap();
         fs::rename(dir.join(set), dir.join("data")).unwrap();
         let responses = restore_stamps(&dir.join("data"));
-        let mut cluster = Cluster::new(dir.to_owned(), layout(dir.to_str().unwrap(), port));
+        let layout = layout(dir.to_str().unwrap(), port, masters);
+        let mut cluster = Cluster::new(dir.to_owned(), layout);
         cluster.save().unwrap();
-        let this = Self { cluster, responses, folder, _ports: ports };
-        // All hosts' certificates have expired. The joined agent has to renew its own.
-        this.run("init renew --out cluster");
-        this
+        Self { cluster, responses, folder, _ports: ports }
     }
 
     /// Replaces the masters' work directories with the archive's backup.
@@ -91,13 +102,27 @@ impl Pinned {
         let masters = &self.cluster.layout().masters;
         let peers: Vec<String> =
             masters.iter().map(|it| format!("{}={}", it.id, it.peer)).collect();
-        for (master, host) in masters.iter().zip(MASTERS) {
+        for (master, (_, host)) in masters.iter().zip(MASTERS) {
             fs::remove_dir_all(&master.work_dir).unwrap();
             let (id, peers) = (master.id, peers.join(","));
             self.run(&format!(
                 "snapshot restore backup --id {id} --peers {peers} --work-dir data/{host}"
             ));
         }
+    }
+
+    /// Erases the first master's host, and starts it alone from the backup and the keys file.
+    pub(super) async fn restore_on_a_new_machine(&mut self) {
+        let (dir, host) = (self.folder.path(), MASTERS[0].1);
+        let files = format!("cluster/hosts/{host}");
+        let work_dir = &self.cluster.layout().masters[0].work_dir;
+        fs::remove_dir_all(dir.join(&files)).unwrap();
+        fs::remove_dir_all(work_dir).unwrap();
+        let flags = format!("--config {files}/master.toml --keys cluster.keys --host {host}");
+        self.run(&format!("snapshot restore backup {flags}"));
+        fs::rename(dir.join(files).join("master-data"), work_dir).unwrap();
+        self.cluster.start(Member::Master(0)).unwrap();
+        self.until("agent list", Value::is_array).await;
     }
 
     /// Starts the masters, and finishes the upgrade.
@@ -125,6 +150,10 @@ impl Pinned {
         self.cluster.stop_members(&[Member::Master(index)]).await.unwrap();
         check(self).await;
         self.cluster.start(Member::Master(index)).unwrap();
+    }
+
+    pub(super) fn start_agent(&mut self, index: usize) {
+        self.cluster.start(Member::Agent(index)).unwrap();
     }
 
     pub(super) fn start_agents(&mut self, restic: &str) {
