@@ -56,7 +56,7 @@ fn calls(sources: &[Source]) -> Vec<Call<'_>> {
     let definition = Regex::new(r"(?-u)^    (pub[(a-z: )]* )?(?:const )?fn (\w+)").unwrap();
     let usage = Regex::new(r"(?-u)(\w*)\.(\w+)(?:\(|::<)|\b([A-Z]\w*)::([a-z]\w*)").unwrap();
     let addons = ADDON_LAYERS.replace(' ', "|");
-    let import = Regex::new(&format!(r"(?-u)\bstate::(\{{.*)?\b({addons})\b")).unwrap();
+    let import = Regex::new(&format!(r"(?-u)\bstate::(\{{[ -~]*)?\b({addons})\b")).unwrap();
     let import = |line: &str| import.is_match(line) && !line.contains("command::");
     let (mut declared, mut methods) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
     for source in sources {

@@ -34,7 +34,7 @@ fn serialized_names() -> BTreeSet<String> {
     for source in sources().iter().filter(|source| !source.is_test()) {
         let Some((crate_folder, _)) = source.path.split_once("/src/") else { continue };
         // A type may move between the crates of one program.
-        let parts = ["/core", "/state", "/replica", "/storage"];
+        let parts = ["/core", "/leader", "/advice", "/state", "/replica", "/storage"];
         let crate_folder = parts.iter().fold(crate_folder, |it, part| it.trim_end_matches(part));
         let code = source.code().map(|(_, line)| line).filter(|line| !line.trim().is_empty());
         let code = code.collect::<Vec<_>>().join("\n");
