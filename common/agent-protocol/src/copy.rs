@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use resources::types::id::{CheckpointId, Incarnation, LogIndex, Seq, VolumeId};
+use resources::types::id::{CheckpointId, Incarnation, LogIndex, Seq, VolumeId, VolumeUid};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -101,6 +101,9 @@ pub struct CopyStamp {
     pub used_at: Option<Timestamp>,
     /// What the agent has found wrong since the last launch.
     pub flaw: Option<Flaw>,
+    /// The volume that it is a copy of. `None` until the masters have sent that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<VolumeUid>,
 }
 
 impl CopyStamp {

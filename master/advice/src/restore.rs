@@ -5,9 +5,9 @@ use agent_protocol::copy::{Flaw, Parent};
 use master_leader::leader::types::view::View;
 use master_leader::state::command::Rejection;
 use master_leader::state::command::restore::RestoreCommand;
-use master_leader::state::reservations::copies::Doubt;
 use master_leader::state::reservations::ownership::holds::Stage;
-use master_leader::state::restore::{Condition, Conflict, VolumeCopy};
+use master_leader::state::reservations::volumes::Doubt;
+use master_leader::state::restore::{Condition, Conflict, ReportedCopy};
 use master_leader::state::{Agent, AgentStatus, State};
 use resources::types::time::Timestamp;
 use schema::{
@@ -21,7 +21,7 @@ use crate::manual::{bring_back, mount_disk};
 pub fn report(view: &View) -> RestoreStatus {
     let state = &*view.state;
     let conflicts = state.restore_conflicts();
-    let evidence = |all: &[VolumeCopy]| all.iter().map(|it| evidence(state, it)).collect();
+    let evidence = |all: &[ReportedCopy]| all.iter().map(|it| evidence(state, it)).collect();
     let in_doubt = conflicts.iter().map(|it| {
         VolumeCopies::new(Some(doubt(it.doubt)), evidence(&it.copies), choices(state, it))
     });
@@ -49,7 +49,7 @@ pub fn report(view: &View) -> RestoreStatus {
     build!(RestoreStatus { open, agents, conflicts, deletions, volumes, steps })
 }
 
-fn candidate(copy: &VolumeCopy) -> CandidateCopy {
+fn candidate(copy: &ReportedCopy) -> CandidateCopy {
     CandidateCopy {
         agent_id: copy.agent_id.to_string(),
         role: copy.name.0.to_string(),
@@ -72,7 +72,7 @@ const fn doubt(doubt: Doubt) -> CopyDoubt {
     }
 }
 
-fn evidence(state: &State, copy: &VolumeCopy) -> CopyEvidence {
+fn evidence(state: &State, copy: &ReportedCopy) -> CopyEvidence {
     let flaw = copy.report.as_ref().map_or(Some(Flaw::Missing), |it| it.stamp.flaw);
     let condition = match (copy.condition, flaw) {
         (Condition::Partial, _) => CopyCondition::Incomplete,

@@ -15,10 +15,9 @@ use agent_protocol::message::{Instruction, Registration};
 use agent_protocol::transfer::JobId;
 use resources::resource::Resource;
 use resources::set::Resources;
-use resources::types::id::{AgentId, FrameworkId, Term};
+use resources::types::id::{FrameworkId, Term};
 
-use crate::state::reservations::copies::CopyState;
-use crate::state::reservations::safeguards::{VolumeName, volume_name};
+use crate::state::reservations::safeguards::volume_name;
 pub(crate) use crate::state::restore::Evidence;
 use crate::state::services::Service;
 use crate::state::services::holdings::{owner, service_label};
@@ -70,10 +69,6 @@ pub(crate) fn fill_of(state: &State, record: &OperationRecord) -> Option<Fill> {
     state.fill_of(record)
 }
 
-pub(crate) fn copy_state(state: &State, agent: &Agent, volume: &Resource) -> CopyState {
-    state.copy_state(agent, volume)
-}
-
 /// Returns the copies of a volume. Outside services, only a move makes one.
 pub(crate) fn copies_of<'a>(
     state: &'a State,
@@ -98,21 +93,6 @@ pub(crate) fn copies_of<'a>(
         copies.extend(holder.total.find_volume(&name.0, &name.1).map(|copy| (holder, copy)));
     }
     copies
-}
-
-/// Returns whether the trash may destroy a volume whose deadline has passed. An unavailable volume
-/// stays: its data may be elsewhere, and only an operator may discard it. An old copy stays while
-/// the current one cannot be used, and until its instance has been ready on that one.
-pub(crate) fn may_empty_trash(
-    state: &State,
-    agent: &Agent,
-    name: &VolumeName,
-    is_connected: impl Fn(&AgentId) -> bool,
-) -> bool {
-    let is_needed = |copy: &Resource| {
-        state.is_fallback_copy(copy) || state.successor_fault(agent, copy, &is_connected).is_some()
-    };
-    agent.is_destroyable(name) && !agent.total.find_volume(&name.0, &name.1).is_some_and(is_needed)
 }
 
 // Restores. The state may then be older than the agents.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use master_leader::leader::types::confirmation::Lapse;
 use master_leader::state::Task;
 use master_leader::state::command::service::Disruption;
-use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::services::budget::Budget;
 use master_leader::state::services::holdings::Site;
 use master_leader::state::services::roster::Roster;

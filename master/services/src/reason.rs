@@ -7,7 +7,7 @@ use std::time::Duration;
 use agent_protocol::transfer::JobId;
 use master_leader::leader::types::confirmation::Lapse;
 use master_leader::state::command::service::{Blocked, Disruption, MemberStep};
-use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::restore::StartHold;
 use master_leader::state::services::InstanceId;
 use resources::types::id::{AgentId, CheckpointId, VolumeId};

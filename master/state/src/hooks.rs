@@ -13,14 +13,15 @@ use agent_protocol::transfer::JobId;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;
-use resources::types::id::{AgentId, FrameworkId, Principal};
+use resources::types::id::{AgentId, FrameworkId, Principal, VolumeId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use crate::addons::services::holdings::service_label;
+use crate::addons::services::holdings::{owner, service_label, split_serial};
 use crate::agents::gone::GoneAgent;
 use crate::command::accept::{Accept, Step};
-use crate::reservations::safeguards::{SafeguardAction, VolumeName};
+use crate::command::moves::MoveRequest;
+use crate::reservations::safeguards::{VolumeName, volume_name};
 use crate::values::{Choice, TeamUpdate};
 use crate::{Agent, Code, Effect, Moment, OperationRecord, Rejection, State, Task, TaskName};
 
@@ -196,24 +197,42 @@ impl State {
     }
 }
 
-/// Safeguards. The trash also holds the copies that moves have left behind.
+/// The records of volumes. Jobs make copies, and services give up their instances' volumes.
 impl State {
-    pub(crate) fn check_safeguard_allowed(
-        &self,
-        agent_id: &AgentId,
-        volumes: &[Resource],
-        action: SafeguardAction,
-    ) -> Result<(), Rejection> {
-        self.check_safeguard_of_moved(agent_id, volumes, action)
+    /// Returns whether a service will put a volume in the trash as soon as it is unused.
+    pub(crate) fn is_discarded_by_service(&self, agent: &Agent, volume: &Resource) -> bool {
+        self.is_discarded(agent, volume)
     }
 
-    /// Returns the copies in the trash that these volumes of an agent have replaced.
-    pub(crate) fn copies_replaced_by(
-        &self,
-        agent_id: &AgentId,
-        volumes: &[&Resource],
-    ) -> Vec<(AgentId, VolumeName)> {
-        self.older_copies(agent_id, volumes)
+    /// Returns whether the instance that owns a volume has left it, or has a second usable copy.
+    pub(crate) fn has_instance_left(&self, agent: &Agent, volume: &Resource) -> bool {
+        self.has_other_home(agent, volume)
+    }
+
+    /// Returns whether a volume is of an instance that has not been ready on its newest copy.
+    pub(crate) fn is_awaiting_trial(&self, volume: &Resource) -> bool {
+        self.is_fallback_copy(volume)
+    }
+
+    /// Returns all volumes with the labels of this one, if it is of an instance.
+    pub(crate) fn copies_of_instance(&self, volume: &Resource) -> Option<Vec<(&Agent, &Resource)>> {
+        self.volumes_labelled_like(volume)
+    }
+
+    /// Returns the name of the instance that has made or borrowed a volume.
+    pub(crate) fn instance_using(&self, volume: &Resource) -> Option<String> {
+        let user = self.user_of(volume)?;
+        Some(self.service(user.service)?.definition.instance_name(user.index))
+    }
+
+    /// Returns what a move would take from its source.
+    pub(crate) fn resources_of_move(source: &Agent, request: &MoveRequest) -> Vec<Resource> {
+        source.resources_to_move(&request.subject)
+    }
+
+    /// Returns the wall time at which a job ended, if it is still listed.
+    pub(crate) fn end_of_job(&self, id: JobId) -> Option<Timestamp> {
+        self.find_move(id).map_or_else(|| self.find_job(id)?.ended_at, |it| it.ended_at)
     }
 
     pub(crate) fn on_volumes_untrashed(&mut self, agent_id: &AgentId, volumes: &[Resource]) {
@@ -224,6 +243,18 @@ impl State {
 /// Returns the name of the service that a resource is reserved for, if any.
 pub(crate) fn reserving_service(resource: &Resource) -> Option<&str> {
     service_label(resource)
+}
+
+/// Returns whether a volume has the labels of an instance.
+pub(crate) fn is_instance_volume(volume: &Resource) -> bool {
+    owner(volume).is_some()
+}
+
+/// Returns the name of a volume, without the serial number that those of instances may have.
+pub(crate) fn stable_name(volume: &Resource) -> Option<VolumeName> {
+    let (role, id) = volume_name(volume)?;
+    let stem = split_serial(volume).filter(|_| is_instance_volume(volume));
+    Some((role, stem.and_then(|it| VolumeId::parse(it.0).ok()).unwrap_or(id)))
 }
 
 /// Desired states. A file must leave the resources of services and jobs alone.
@@ -237,11 +268,6 @@ impl State {
     pub(crate) fn is_moving(&self, id: JobId) -> bool {
         self.find_move(id).is_some_and(|it| it.is_running())
     }
-
-    /// Returns whether this is the newest old copy of a volume whose agent is gone.
-    pub(crate) fn is_last_old_copy(&self, agent: &Agent, name: &VolumeName) -> bool {
-        self.is_last_copy(agent, name)
-    }
 }
 
 /// An agent's resources. Jobs lock them, and a restore holds them.
@@ -250,11 +276,7 @@ impl Agent {
         self.withheld_by_jobs()
     }
 
-    pub(crate) fn check_destroy_allowed(&self, volumes: &[Resource]) -> Result<(), Rejection> {
-        self.check_deletable(volumes)
-    }
-
-    pub(crate) fn check_resize_allowed(&self, volumes: &[Resource]) -> Result<(), Rejection> {
+    pub(crate) fn check_unlocked(&self, volumes: &[Resource]) -> Result<(), Rejection> {
         self.check_not_locked(volumes)
     }
 

@@ -14,7 +14,7 @@
 //! - `table.rs`: the map of services and of frameworks
 //! - `agents/`: registration, confirmation of orders, presence, draining and removal
 //! - `operations/`: resource operations, transactions, dry runs and idempotency keys
-//! - `reservations/`: volume safeguards, the role guard, leases and purges
+//! - `reservations/`: the records and safeguards of volumes, the role guard, leases and purges
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs, membership changes, drills and elections
 //! - `placement/`: the choice of an agent, and of its free resources
@@ -91,7 +91,7 @@ use self::reservations::Reservations;
 use self::table::Table;
 
 /// The highest feature level that this build supports.
-pub const LEVEL: u32 = level::SELF_MANAGEMENT;
+pub const LEVEL: u32 = level::VOLUME_RECORDS;
 
 /// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -234,9 +234,11 @@ impl State {
         let versions = self.check_versions(&command.if_versions);
         // Describe the affected objects before the change, for the audit diff.
         let old = self.describe_affected(&command.kind);
+        let agents = self.agents_before(&command.kind);
         match versions.and_then(|()| self.dispatch(now, command)) {
             Ok((response, mut effects)) => {
                 effects.extend(self.review_restore(now, &command.kind));
+                self.review_volumes(now, &command.kind, agents, &mut effects);
                 self.log_result(now, command, &response, &effects);
                 let diff = old.map(|old| self.diff_since(&old, &command.kind));
                 (diff.map_or(response, Response::Amended).at_level(self.level), effects)
@@ -324,10 +326,12 @@ impl State {
                 Ok(self.start_incarnation(now, *incarnation))
             }
             CommandKind::Restore(decision) => self.decide_restore(now, decision),
+            CommandKind::Volume(change) => self.change_volume(now, change),
             CommandKind::RaiseLevel { level } => {
                 let old_level = self.level;
                 self.level = old_level.max(*level);
                 self.start_election_log(old_level);
+                self.start_volume_records(old_level);
                 Ok((Response::Done, Vec::new()))
             }
             CommandKind::Subscribe { framework_id, subscription } => {

@@ -1,10 +1,12 @@
 //! Newtypes for ids. An id is validated when it is parsed and trusted afterwards.
 
 use std::fmt;
+use std::hash::Hasher as _;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use twox_hash::XxHash64;
 
 use crate::containers::trie::TrieKey;
 use crate::types::shared_str::SharedStr;
@@ -161,6 +163,48 @@ pub struct UpdateId(pub [u8; 16]);
 impl fmt::Display for UpdateId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+/// Identifies a volume in all its copies. A later volume with the same role and id has another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct VolumeUid(pub u64);
+
+impl VolumeUid {
+    /// Derives the uid of a volume from its first work directory, its role and id, and numbers that
+    /// set it apart from earlier volumes there.
+    #[must_use]
+    pub fn derive(place: &CheckpointId, role: &str, id: &VolumeId, origin: [u64; 2]) -> Self {
+        let mut hasher = XxHash64::with_seed(0);
+        for text in [place.as_str(), role, id.as_str()] {
+            hasher.write(text.as_bytes());
+            hasher.write(&[0]);
+        }
+        for number in origin {
+            hasher.write(&number.to_le_bytes());
+        }
+        Self(hasher.finish())
+    }
+}
+
+impl fmt::Display for VolumeUid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// A malformed [`VolumeUid`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[error("a uid has 16 hexadecimal digits")]
+#[non_exhaustive]
+pub struct InvalidUid;
+
+impl FromStr for VolumeUid {
+    type Err = InvalidUid;
+    fn from_str(text: &str) -> Result<Self, InvalidUid> {
+        let is_valid = text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());
+        u64::from_str_radix(text, 16).ok().filter(|_| is_valid).map(Self).ok_or(InvalidUid)
     }
 }
 

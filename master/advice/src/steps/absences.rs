@@ -2,9 +2,9 @@
 
 use master_leader::leader::types::absence;
 use master_leader::state::command::CommandKind;
-use master_leader::state::reservations::copies::CopyState;
 use master_leader::state::reservations::ownership::holds::Stage;
 use master_leader::state::reservations::safeguards::volume_name;
+use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::restore::StartHold;
 use master_leader::state::services::holdings::owner;
 use master_leader::state::{Agent, State};

@@ -12,8 +12,8 @@ use master_leader::state::command::service::{
 };
 use master_leader::state::command::{CommandKind, Rejection};
 use master_leader::state::jobs::backups::{Backup, JobKind};
-use master_leader::state::reservations::copies::CopyState;
 use master_leader::state::reservations::safeguards::VolumeName;
+use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::services::cycle::DataState;
 use master_leader::state::services::holdings::Site;
 use master_leader::state::{Agent, State};

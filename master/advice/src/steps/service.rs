@@ -5,7 +5,7 @@ use master_leader::state::State;
 use master_leader::state::command::backup::JobAction;
 use master_leader::state::command::service::MemberStep;
 use master_leader::state::command::{CommandKind, Rejection};
-use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::restore::StartHold;
 use master_leader::state::services::cycle::StartReason;
 use master_services::instance::Context;

@@ -3,7 +3,7 @@
 use master_leader::leader::types::absence::AbsenceKind;
 use master_leader::state::Agent;
 use master_leader::state::command::level;
-use master_leader::state::jobs::successors::SuccessorFault;
+use master_leader::state::reservations::volumes::SuccessorFault;
 use master_leader::state::services::holdings::owner;
 use resources::resource::Resource;
 use schema::{Action, Loss, Remedy, RemedyTopic};
@@ -19,7 +19,8 @@ pub(crate) fn all(adviser: &Adviser<'_>) -> (Vec<Remedy>, Vec<Remedy>) {
     for agent in state.agents().filter(|_| !state.is_restore_open()) {
         for copy in agent.trashed().filter(|it| adviser.viewer.can_view(it)) {
             let Some(fault) = state.successor_fault(agent, copy, |id| view.is_connected(id)) else {
-                let is_listed = kept.len() < REMEDIES_MAX && state.is_set_aside(agent, copy);
+                let is_listed =
+                    kept.len() < REMEDIES_MAX && state.copy_of(agent, copy).is_set_aside;
                 kept.extend(is_listed.then(|| returned_copy(agent, copy)));
                 continue;
             };

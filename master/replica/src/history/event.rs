@@ -239,6 +239,9 @@ fn push_change_events(state: &State, change: &Change, events: &mut Vec<Event>) {
         | Change::PurgeAgentFinished(..)
         | Change::PurgeCancelled(_)
         | Change::GuardUpdated(_)
+        | Change::CopyChanged(_)
+        | Change::LossRecorded(_)
+        | Change::LossCleared(_)
         | Change::AlarmRaised(_) => {}
     }
 }

@@ -3,8 +3,8 @@
 use agent_protocol::copy::Flaw;
 use agent_protocol::message::Registration;
 use master_leader::state::command::moves::MoveCommand;
-use master_leader::state::reservations::copies::CopyState::{Current, InDoubt, Trashed};
-use master_leader::state::reservations::copies::{CopyState, Doubt};
+use master_leader::state::reservations::volumes::CopyState::{Current, InDoubt, Trashed};
+use master_leader::state::reservations::volumes::{CopyState, Doubt};
 use resources::types::id::Seq;
 
 use super::world::backups::{RECOVER, RESTORE, backed_up, policy};

@@ -12,7 +12,7 @@ use master_leader::state::Agent;
 use master_leader::state::command::backup::{BackupCommand, DataSource, JobAction, RestoreRequest};
 use master_leader::state::command::moves::MoveCommand;
 use master_leader::state::command::restore::RestoreCommand;
-use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::reservations::volumes::CopyState;
 use resources::types::id::VolumeId;
 
 use super::recoveries::current;

@@ -20,6 +20,7 @@ use super::reconcile::DiskState;
 use crate::command::{Change, Code, Effect, Rejection, Response, level};
 use crate::reservations::ownership::locks::Lock;
 use crate::reservations::safeguards::{Safeguard, VolumeName, volume_name};
+use crate::reservations::volumes::tags::Tag;
 use crate::{Moment, State};
 
 /// Above any real order. An agent whose last number is unknown thus counts as regressed, and never
@@ -43,6 +44,7 @@ pub(crate) enum Retained {
     /// Other agents already had volumes of this name, so such a volume is not its successor.
     SharedName(VolumeName),
     Import(VolumeName, Seq),
+    Tag(VolumeName, Tag),
 }
 
 impl State {
@@ -68,6 +70,7 @@ impl State {
             let (creator, safeguard) = (own.creators.get(&name), own.safeguards.get(&name));
             all.extend(creator.map(|it| Retained::Creator(name.clone(), it.clone())));
             all.extend(safeguard.map(|it| Retained::Safeguard(name.clone(), it.clone())));
+            all.extend(own.tags.confirmed(&name).map(|it| Retained::Tag(name.clone(), it.clone())));
         }
         all.extend(own.imports.iter().map(|(name, seq)| Retained::Import(name.clone(), *seq)));
         all.extend(own.locks.iter().map(|(id, it)| Retained::Lock(*id, it.clone())));
@@ -124,11 +127,25 @@ impl State {
                 Retained::Safeguard(name, it) => agent.ownership.safeguards.insert_mut(name, it),
                 Retained::Lock(id, lock) => agent.ownership.locks.insert_mut(id, lock),
                 Retained::Import(name, seq) => agent.ownership.imports.insert_mut(name, seq),
+                Retained::Tag(name, tag) => agent.ownership.tags.insert(name, tag),
                 Retained::SharedName(name) => _ = outdated.remove(&name),
             }
         }
         agent.next_seq = agent.confirmed_seq.next();
         agent.index_volumes();
+        if self.has_volume_records() {
+            agent.tag_volumes();
+        }
+        for (volume, name) in
+            agent.total.clone().volumes().filter_map(|it| Some((it, volume_name(it)?)))
+        {
+            if self.is_outdated_by_loss(&agent, volume) {
+                outdated.insert(name.clone());
+            }
+            if outdated.contains(&name) && self.has_continued_elsewhere(&agent, volume) {
+                agent.note_replaced(&name, gone.at);
+            }
+        }
         self.on_agent_adopted(now, &gone, &mut agent, &outdated);
         self.remove_gone(&gone);
         self.agents.by_checkpoint.insert(gone.checkpoint_id.clone(), agent_id.clone());
@@ -158,6 +175,14 @@ impl GoneAgent {
             if let Retained::Confirmed(resource) = entry { Some(&**resource) } else { None }
         });
         Ok(all.collect())
+    }
+
+    /// Returns the framework that had created one of its volumes.
+    pub(crate) fn creator(&self, name: &VolumeName) -> Option<&FrameworkId> {
+        self.retained.iter().find_map(|entry| {
+            let Retained::Creator(own, id) = entry else { return None };
+            (own == name).then_some(id)
+        })
     }
 
     /// Returns its volumes that were not in the trash.

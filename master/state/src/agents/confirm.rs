@@ -15,7 +15,7 @@ use resources::types::time::Timestamp;
 use super::{Agent, AgentStatus};
 use crate::command::records::OperationRecord;
 use crate::command::rejection::Rejection;
-use crate::command::{Change, Code, Effect, Message, Response};
+use crate::command::{Change, Code, Effect, Message, Response, level};
 use crate::values::OperationState;
 use crate::{Moment, State};
 
@@ -219,6 +219,10 @@ impl State {
         let agent = self.agent_mut(agent_id).expect("looked up above");
         let outcome = agent.confirm_upto(upto, exceptions);
         let mut settled = agent.set_settled_at(outcome.settled, now.wall, level);
+        if level >= level::VOLUME_RECORDS {
+            let finished = settled.iter().filter(|it| it.state == OperationState::Finished);
+            finished.chain(&outcome.finished).for_each(|it| agent.note_executed(&it.operation));
+        }
         if settled.iter().any(|record| record.state == OperationState::Failed) {
             agent.bump_version(now.index);
         }

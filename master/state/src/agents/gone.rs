@@ -63,7 +63,7 @@ impl State {
         let settled =
             unsettled.map(|record| settle_as_gone(record, now.wall, self.level)).collect();
         effects.extend(self.record_settled(settled));
-        let older = self.copies_replaced_by(agent_id, &Vec::from_iter(agent.total.volumes()));
+        let older = self.older_copies(agent_id, &Vec::from_iter(agent.total.volumes()));
         self.extend_trash(now, older);
         self.agents.by_id.remove(agent_id);
         self.agents.by_checkpoint.remove(&agent.checkpoint_id);

@@ -159,6 +159,7 @@ impl Reader {
             | Row::Secret(_)
             | Row::Guarded(_)
             | Row::Placement(_)
+            | Row::Loss(_)
             | Row::Token(_)
             | Row::Rotation(_)
             | Row::Purge(_)
@@ -240,6 +241,7 @@ impl Reader {
             Row::Secret(secret) => self.state.addons.secrets.push(*secret),
             Row::Guarded(role) => self.state.reservations.guarded_roles.insert(role),
             Row::Placement(row) => self.state.set_placement(&row.0, &row.1),
+            Row::Loss(loss) => self.state.insert_loss(loss),
             Row::Rotation(step) => self.state.agents.rotation = step,
             Row::Token(token) => self.state.agents.tokens.insert_mut(token.id.clone(), *token),
             Row::Purge(purge) => self.state.reservations.purges.insert_mut(purge.id, *purge),

@@ -136,6 +136,7 @@ impl FrameworkReader {
             | Row::GoneHeld { .. }
             | Row::GoneRetained(_)
             | Row::Placement(_)
+            | Row::Loss(_)
             | Row::Forgotten { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)

@@ -23,6 +23,7 @@
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role; Maintenance, Acls and Accounts if set
 //! DriverSecret*, by principal; Settings if set; Guarded*, by role; Placement*, by key
+//! Loss*, by name and uid
 //! Service*, Events*, by name; Secret*, the earlier versions first
 //! Token*, by id; Rotation if there was one; Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)* · GoneRetained*
@@ -82,7 +83,7 @@ use super::operations::idempotency::KeyEntry;
 use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
-use super::values::{DeclaredPlacement, PlacementKey};
+use super::values::{DeclaredPlacement, Loss, PlacementKey};
 use super::{Alarm, LEVEL, LeaderRecord, State};
 
 pub use self::decode::from_chunks;
@@ -212,6 +213,7 @@ enum Row {
     Backup(BackupRow),
     GoneRetained(Box<Retained>),
     Placement(Box<(PlacementKey, DeclaredPlacement)>),
+    Loss(Arc<Loss>),
 }
 
 /// One hold of a stopping process. A process without holds has a single row with `hold: None`.
@@ -375,6 +377,7 @@ fn last_rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain((state.settings().version > 0).then(|| Row::Settings(Arc::clone(state.settings()))))
         .chain(state.reservations.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(placements.map(|(key, it)| Row::Placement(Box::new((key.clone(), it.clone())))))
+        .chain(state.reservations.losses.values().cloned().map(Row::Loss))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
         .chain(state.addons.events.values().cloned().map(Row::Events))
         .chain(state.addons.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))

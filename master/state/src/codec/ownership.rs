@@ -18,6 +18,7 @@ use crate::reservations::ownership::leases::Lease;
 use crate::reservations::ownership::locks::Lock;
 use crate::reservations::ownership::purges::{Claim, PurgeId, Scope};
 use crate::reservations::safeguards::VolumeName;
+use crate::reservations::volumes::tags::{Destroyed, Tag};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum OwnershipRow {
@@ -33,6 +34,8 @@ pub(super) enum OwnershipRow {
     Ruling(VolumeName, Ruling),
     Report(CopyReport),
     Import(VolumeName, Seq),
+    Tag(VolumeName, Tag),
+    Destroyed((VolumeName, Seq), Destroyed),
 }
 
 pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> {
@@ -45,6 +48,7 @@ pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> 
         holds,
         imports,
         reports,
+        tags,
         safeguards: _,
         volume_index: _,
     } = ownership;
@@ -64,7 +68,11 @@ pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> 
     let reports = reports.values().cloned().map(OwnershipRow::Report);
     let holds = hold.into_iter().chain(changed).chain(withheld).chain(rulings).chain(reports);
     let imports = imports.iter().map(|(name, seq)| OwnershipRow::Import(name.clone(), *seq));
-    reservers.chain(creators).chain(leases).chain(claims).chain(locks).chain(holds).chain(imports)
+    let live = tags.iter().map(|(name, it)| OwnershipRow::Tag(name, it.clone()));
+    let ended =
+        tags.destroyed.iter().map(|(key, it)| OwnershipRow::Destroyed(key.clone(), it.clone()));
+    let volumes = holds.chain(imports).chain(live).chain(ended);
+    reservers.chain(creators).chain(leases).chain(claims).chain(locks).chain(volumes)
 }
 
 /// Reads one row. Returns `None` if it is out of place.
@@ -81,6 +89,8 @@ pub(super) fn read_row(ownership: &mut Ownership, row: OwnershipRow) -> Option<(
             ownership.reports.insert_mut((it.role.clone(), it.volume_id.clone()), it);
         }
         OwnershipRow::Import(name, seq) => ownership.imports.insert_mut(name, seq),
+        OwnershipRow::Tag(name, tag) => ownership.tags.insert(name, tag),
+        OwnershipRow::Destroyed(key, it) => ownership.tags.destroyed.insert_mut(key, it),
         OwnershipRow::Lock(id, lock) => ownership.locks.insert_mut(id, lock),
         OwnershipRow::Claim { id, scope, last_order } => {
             ownership

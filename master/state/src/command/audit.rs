@@ -122,6 +122,7 @@ impl CommandKind {
             | Self::Declare { .. }
             | Self::Reconcile { .. }
             | Self::Restore(_)
+            | Self::Volume(_)
             | Self::Subscribe { .. }
             | Self::UpdateFramework { .. }
             | Self::Accept { .. }

@@ -104,6 +104,7 @@ impl fmt::Display for CommandKind {
                 choices.iter().try_for_each(|choice| write!(f, " [{choice}]"))
             }
             Self::RaiseLevel { level } => write!(f, "raise-level {level}"),
+            Self::Volume(command) => command.fmt(f),
             Self::Restore(decision) => write!(f, "restore {decision}"),
             Self::NewIncarnation { incarnation } => write!(f, "new-incarnation {incarnation}"),
             Self::SetRule(rule) => rule.fmt(f),

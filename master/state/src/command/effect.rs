@@ -14,8 +14,8 @@ use resources::types::role::Role;
 use super::notice::{FeedbackState, Notice};
 use crate::command::records::{OperationRecord, Task};
 use crate::values::{
-    LeaseWarning, OperationState, Presence, PurgeId, SafeguardChange, Scope, TransactionId,
-    TransactionState, describe,
+    CopyChange, LeaseWarning, Loss, OperationState, Presence, PurgeId, SafeguardChange, Scope,
+    TransactionId, TransactionState, describe,
 };
 
 /// An action for the leader to take after a command. Effects are not stored: a new leader derives
@@ -136,6 +136,12 @@ pub enum Change {
     GuardUpdated(Role),
     /// Volumes were protected, unprotected, trashed or restored.
     SafeguardChanged(Box<SafeguardChange>),
+    /// The state of a volume's copy changed.
+    CopyChanged(Box<CopyChange>),
+    /// A volume's current copy went while it could not be used.
+    LossRecorded(Arc<Loss>),
+    /// A loss was confirmed, or the volume has a current copy again.
+    LossCleared(Arc<Loss>),
     /// A reservation's lease expires soon unless it is renewed.
     LeaseExpiring(Box<LeaseWarning>),
     /// A purge started.
@@ -191,6 +197,9 @@ impl fmt::Display for Change {
             Self::AclsReplaced => f.write_str("access control lists replaced"),
             Self::GuardUpdated(role) => write!(f, "role guard of {role} updated"),
             Self::SafeguardChanged(change) => write!(f, "{change} on {}", change.agent_id),
+            Self::CopyChanged(change) => change.fmt(f),
+            Self::LossRecorded(it) => write!(f, "volume {}/{} {it}", it.name.0, it.name.1),
+            Self::LossCleared(it) => write!(f, "loss of {}/{} cleared", it.name.0, it.name.1),
             Self::LeaseExpiring(warning) => {
                 let (id, LeaseWarning { agent_id, left, .. }) =
                     (warning.reservation_id(), &**warning);

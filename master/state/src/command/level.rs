@@ -152,3 +152,10 @@ pub const BORROWED_VOLUMES: u32 = SELF_MANAGEMENT;
 pub const REFILLED_COPIES: u32 = SELF_MANAGEMENT;
 /// The records and principals of `holdfast heal`.
 pub const HEALING: u32 = SELF_MANAGEMENT;
+/// The records of volumes (`reservations/volumes/`):
+///
+/// - A volume has a uid, its loss is recorded, and each change of a copy's state has an event.
+/// - The trash keeps a last copy in `apply` too, and a move back takes only the moved volumes.
+/// - A confirmed CREATE or DESTROY ends the unavailability of that name.
+/// - `--keep recovered` gives up the copy of one agent.
+pub const VOLUME_RECORDS: u32 = 18;

@@ -67,3 +67,5 @@ pub const MEMBER_OPERATIONS_MAX: usize = 256;
 
 /// Pending membership changes. A further one fails immediately.
 pub const MEMBER_OPERATIONS_PENDING_MAX: usize = 8;
+/// Maximum number of recorded losses of volumes. The oldest are dropped beyond it.
+pub const LOSSES_MAX: usize = 65_536;

@@ -66,7 +66,7 @@ pub use self::response::{Response, SyncStatus};
 use self::restore::RestoreCommand;
 use self::service::ServiceCommand;
 use self::service::secret::SecretCommand;
-pub use super::values::{IdempotencyKey, KeyDetails};
+pub use super::values::{IdempotencyKey, KeyDetails, VolumeCommand};
 use crate::values::{
     Away, ChangeId, Choice, Declaration, DiskState, DrillCommand, DrillLogCommand, ElectionCause,
     Member, Outcome, PurgeId, Rule, SafeguardAction, Scope, TokenCommand, TransactionId,
@@ -458,6 +458,8 @@ pub enum CommandKind {
     },
     /// Record or take a step of healing.
     Heal(Box<healing::HealCommand>),
+    /// Confirm the loss of a volume, or note its backup.
+    Volume(VolumeCommand),
 }
 
 impl CommandKind {
@@ -486,6 +488,10 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
+            Self::Volume(_) => level::VOLUME_RECORDS,
+            Self::Declare { declaration: it, .. } if !it.confirmed_losses.is_empty() => {
+                level::VOLUME_RECORDS
+            }
             Self::Declare { declaration: it, .. }
                 if it.names_owners || !it.placements.is_empty() =>
             {

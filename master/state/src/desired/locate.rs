@@ -11,7 +11,7 @@ use super::catalog::{Key, Subject, labelled, subjects_of};
 use super::planner::Planner;
 use super::{Catalog, Item, ItemKind, Obstacle, Refusal};
 use crate::hooks::reserving_service;
-use crate::reservations::safeguards::volume_name;
+use crate::reservations::volumes::LossCause;
 use crate::{Agent, State};
 
 /// One reservation on one agent.
@@ -76,12 +76,21 @@ impl Catalog {
     /// Finds a copy of an item that is not current but may become so. The amounts that moves lock
     /// count, because they merge with the current ones when a reservation moves back.
     pub(super) fn remains(&self, state: &State, item: &Item) -> Option<Refusal> {
+        // An import may bring newer data, and the trash keeps the old copy meanwhile.
+        let is_way_back = |agent: &Agent, copy: &Resource| {
+            !item.awaits_import && state.is_last_copy(agent, copy) && {
+                let record = state.record_of(agent, copy);
+                record.uid.is_none()
+                    || record.loss.is_some_and(|it| it.cause == LossCause::AgentGone)
+            }
+        };
         self.parts(&item.subject()).into_iter().find_map(|(agent, it)| {
             let obstacle = match (item.name.kind, agent.is_inactive_copy(it)) {
-                (ItemKind::Volume, false) if agent.is_trashed(it) => Obstacle::Trashed,
-                (ItemKind::Volume, true) if state.is_last_old_copy(agent, &volume_name(it)?) => {
-                    Obstacle::LastCopy
+                (ItemKind::Volume, false) if agent.is_trashed(it) => {
+                    let is_older = item.awaits_import && state.record_of(agent, it).loss.is_some();
+                    (!is_older).then_some(Obstacle::Trashed)?
                 }
+                (ItemKind::Volume, true) if is_way_back(agent, it) => Obstacle::LastCopy,
                 (ItemKind::Reservation, true) if !it.is_persistent_volume() => Obstacle::Moving,
                 _ => return None,
             };
@@ -200,6 +209,10 @@ impl Planner<'_> {
         }
         self.catalog.remains(&self.draft, item).map_or(Ok(()), Err)?;
         let Some(id) = item.volume_id().filter(|_| !item.awaits_import) else { return Ok(None) };
+        if self.draft.has_volume_records() {
+            let loss = self.draft.losses_of(&(item.name.role.clone(), id)).max_by_key(|it| it.at);
+            return Ok(loss.map(|it| format!("{it}, and starts empty")));
+        }
         let mut gone = self.draft.gone_agents();
         let lost = gone.find(|it| it.resources.find_volume(&item.name.role, &id).is_some());
         Ok(lost.map(|it| format!("was on agent {}, which is gone, and starts empty", it.agent_id)))

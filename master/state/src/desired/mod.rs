@@ -107,10 +107,15 @@ impl State {
             if let Some((old, agent)) = self.agent(agent_id).zip(draft.agent_mut(agent_id)) {
                 agent.ownership.imports.insert_mut(name.clone(), old.next_seq);
             }
+            draft.continue_lost(agent_id, name);
         }
         for (agent_id, volume, action) in &declaration.safeguards {
             let done = draft.safeguard(now, principal, agent_id, slice::from_ref(volume), *action);
             effects.extend(done.map_err(outdated)?.1);
+        }
+        if !declaration.confirmed_losses.is_empty() {
+            effects
+                .extend(draft.confirm_losses(|it| declaration.confirmed_losses.contains(&it.name)));
         }
         for (key, placement) in &declaration.placements {
             draft.set_placement(key, placement);

@@ -59,6 +59,7 @@ pub struct ItemPlan {
     pub placements: Vec<(PlacementKey, DeclaredPlacement)>,
     pub names_owners: bool,
     pub imports: Vec<(AgentId, VolumeName)>,
+    pub confirmed_losses: Vec<VolumeName>,
     /// The results of the item, and then of its volumes.
     pub reports: Vec<ItemReport>,
     /// Those of them that are not where the file places them. Their warnings have the reason.
@@ -98,6 +99,7 @@ impl Plan {
             declaration.placements.extend_from_slice(&item.placements);
             declaration.names_owners |= item.names_owners;
             declaration.imports.extend(item.imports.iter().cloned());
+            declaration.confirmed_losses.extend(item.confirmed_losses.iter().cloned());
             reports.insert(item.position, &item.reports);
         }
         declaration.report.items = reports.into_values().flatten().cloned().collect();

@@ -24,6 +24,7 @@ use crate::command::{Rejection, level};
 use crate::hooks::reserving_service;
 use crate::operations::transactions::placeholder_id;
 use crate::reservations::safeguards::Safeguard;
+use crate::reservations::volumes::Loss;
 use crate::values::{Member, SafeguardAction, TransactionId, name};
 use crate::{Agent, Moment, State};
 
@@ -122,7 +123,12 @@ impl<'a> Planner<'a> {
         } else if let Some(site) = self.new_site(item, parent, report)? {
             (site, Vec::new())
         } else {
-            self.step.reports.extend(item.nested().iter().map(ItemReport::unchanged));
+            self.confirm_loss(item, report);
+            for volume in item.nested() {
+                let mut report = ItemReport::unchanged(volume);
+                self.confirm_loss(volume, &mut report);
+                self.step.reports.push(report);
+            }
             return Ok(());
         };
         report.agent_id = Some(site.agent_id.clone());
@@ -190,6 +196,21 @@ impl<'a> Planner<'a> {
                 }
                 self.place(item).map(Some)
             }
+        }
+    }
+
+    /// Takes the absence of a lost volume for the confirmation of its loss.
+    fn confirm_loss(&mut self, item: &Item, report: &mut ItemReport) {
+        let Some(id) = item.volume_id().filter(|_| item.is_absent) else { return };
+        let name = (item.name.role.clone(), id);
+        let is_own = |it: &Loss| {
+            (self.context.can_view)(&it.volume) && reserving_service(&it.volume).is_none()
+        };
+        let losses = Vec::from_iter(self.draft.losses_of(&name));
+        if self.context.allows_data_loss && !losses.is_empty() && losses.into_iter().all(is_own) {
+            self.step.confirmed_losses.push(name);
+            report.differences.push("its loss is confirmed".to_owned());
+            report.change = ItemChange::Removed;
         }
     }
 

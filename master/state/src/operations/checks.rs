@@ -75,7 +75,7 @@ impl Agent {
             Operation::Destroy { volumes } => {
                 let volumes = self.stored_volumes(volumes)?;
                 self.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
-                self.check_destroy_allowed(&volumes)?;
+                self.check_deletable(&volumes)?;
                 self.check_unused(&volumes)?;
                 Operation::Destroy { volumes }
             }
@@ -112,7 +112,7 @@ impl Agent {
     fn check_resizable(&self, volume: &Resource) -> Result<(), Rejection> {
         let volumes = std::slice::from_ref(volume);
         self.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
-        self.check_resize_allowed(volumes)?;
+        self.check_unlocked(volumes)?;
         if self.has_unknown_processes() { self.check_unused(volumes) } else { Ok(()) }
     }
 

@@ -62,6 +62,7 @@ impl State {
             let id = record.operation_id.clone();
             effects.push(Effect::Change(Change::OperationSettled(id.clone(), record.state)));
             effects.extend(self.settle_member(&record));
+            effects.extend(self.settle_tags(&record));
             self.operations.records.put(Arc::clone(&record));
             match self.awaited_status(&record) {
                 Some((framework_id, status)) => {

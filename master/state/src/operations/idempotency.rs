@@ -332,6 +332,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::PlanElection { .. }
         | CommandKind::CancelPurge { .. }
         | CommandKind::Restore(_)
+        | CommandKind::Volume(_)
         | CommandKind::ChangeMembers(_)
         | CommandKind::EndMemberChange { .. }
         | CommandKind::Reclaim { .. }

@@ -100,6 +100,9 @@ impl Agent {
             is_acknowledged: false,
         });
         self.next_seq = self.next_seq.next();
+        if context.level >= level::VOLUME_RECORDS {
+            self.update_tags(&record);
+        }
         self.drop_safeguards(&record.operation);
         if context.level >= level::OWNERSHIP {
             self.update_ownership(context, &record.operation, &new_stacks);

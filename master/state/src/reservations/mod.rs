@@ -2,17 +2,17 @@
 //! stack, so a reservation is everything on one agent under one stack, and its stable id is derived
 //! from those two.
 //!
-//! - `copies.rs`: the state of a volume's copy
+//! - `volumes/`: the record of each volume, and the gate before deletions
 //! - `safeguards.rs`: volume protection and the trash
 //! - `owner_guard.rs`: restricts a role's resources to the principal that made them
 //! - `placements.rs`: the placements that files have declared
 //! - `ownership/`: owning frameworks, leases and purges
 
-pub mod copies;
 pub mod owner_guard;
 pub mod ownership;
 mod placements;
 pub mod safeguards;
+pub mod volumes;
 
 use resources::containers::persistent::PersistentMap;
 use resources::resource::stable_id::{ReservationId, reservation_id};
@@ -21,6 +21,7 @@ use resources::set::Resources;
 
 use self::owner_guard::GuardedRoles;
 use self::ownership::purges::{Purge, PurgeId};
+use self::volumes::losses::Losses;
 use super::agents::Agent;
 use super::values::{DeclaredPlacement, PlacementKey};
 
@@ -30,6 +31,7 @@ pub(crate) struct Reservations {
     pub(crate) guarded_roles: GuardedRoles,
     pub(crate) purges: PersistentMap<PurgeId, Purge>,
     pub(crate) placements: PersistentMap<PlacementKey, DeclaredPlacement>,
+    pub(crate) losses: Losses,
 }
 
 impl Agent {

@@ -95,7 +95,14 @@ impl Agent {
         let is_guarded = |volume: &&Resource| {
             self.safeguard(volume).is_some_and(|safeguard| safeguard.kind() == guard)
         };
-        let volumes: Vec<Resource> = volumes.iter().filter(is_guarded).cloned().collect();
+        self.reject_guarded(guard, volumes.iter().filter(is_guarded).cloned().collect())
+    }
+
+    pub(crate) fn reject_guarded(
+        &self,
+        guard: SafeguardKind,
+        volumes: Vec<Resource>,
+    ) -> Result<(), Rejection> {
         if volumes.is_empty() {
             Ok(())
         } else {
@@ -210,7 +217,7 @@ impl State {
         let Some(agent) = self.agent(agent_id) else { return Vec::new() };
         let is_lost =
             |it: &&Resource| volume_name(it).is_some_and(|name| !agent.is_available(&name));
-        self.copies_replaced_by(agent_id, &Vec::from_iter(volumes.iter().filter(is_lost)))
+        self.older_copies(agent_id, &Vec::from_iter(volumes.iter().filter(is_lost)))
     }
 
     /// Postpones the deadlines of old copies whose lost successor is given up. The trash would
@@ -237,7 +244,11 @@ impl State {
         expected: Timestamp,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let no_op = Ok((Response::Done, Vec::new()));
-        let Some(agent) = self.agent_mut(agent_id).filter(|it| !it.holds_deletions()) else {
+        // The leader has asked the gate, but a command since may have taken the newer copy.
+        let is_held = self.has_volume_records()
+            && self.agent(agent_id).is_some_and(|it| !self.may_empty_trash(it, name, |_| true));
+        let Some(agent) = self.agent_mut(agent_id).filter(|it| !is_held && !it.holds_deletions())
+        else {
             return no_op;
         };
         let principal = match agent.ownership.safeguards.get(name) {
@@ -278,7 +289,11 @@ impl State {
             }
             SafeguardAction::Unprotect | SafeguardAction::Restore => {}
         }
-        self.check_safeguard_allowed(agent_id, &volumes, action)?;
+        if action == SafeguardAction::Restore {
+            self.check_restorable(agent, &volumes)?;
+        } else {
+            agent.check_unlocked(&volumes)?;
+        }
         Ok(volumes)
     }
 }

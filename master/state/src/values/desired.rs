@@ -32,6 +32,9 @@ pub struct Declaration {
     /// The new volumes that wait for an import.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub imports: BTreeSet<(AgentId, VolumeName)>,
+    /// The lost volumes that the file lists as absent.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub confirmed_losses: BTreeSet<VolumeName>,
 }
 
 /// The result of a declaration. The leader has worded it, and `apply` only copies those texts.

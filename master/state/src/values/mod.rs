@@ -12,6 +12,7 @@
 //! - `rules.rs`: cluster-wide settings
 //! - `teams.rs`: changes to the records of teams, and the refusals that follow from them
 //! - `tokens.rs`: join tokens
+//! - `volumes.rs`: the states of copies, and losses
 
 mod agents;
 mod desired;
@@ -24,6 +25,7 @@ mod reservations;
 mod rules;
 mod teams;
 mod tokens;
+mod volumes;
 
 pub use self::agents::*;
 pub use self::desired::*;
@@ -36,3 +38,4 @@ pub use self::reservations::*;
 pub use self::rules::*;
 pub use self::teams::*;
 pub use self::tokens::*;
+pub use self::volumes::*;

@@ -120,9 +120,7 @@ fn expired_trash(
             && sessions.is_live(&agent.id)
     };
     let due = agent.trash().filter(move |(name, until)| {
-        *until <= now
-            && is_ready()
-            && hooks::may_empty_trash(state, agent, name, |id| sessions.is_live(id))
+        *until <= now && is_ready() && state.may_empty_trash(agent, name, |id| sessions.is_live(id))
     });
     due.map(|(volume, until)| Proposal::EmptyTrash {
         agent_id: agent.id.clone(),

@@ -7,7 +7,7 @@ use master_leader::state::Agent;
 use master_leader::state::agents::reconcile::Choice;
 use master_leader::state::command::moves::{MoveCommand, MoveSubject};
 use master_leader::state::command::restore::RestoreCommand;
-use master_leader::state::reservations::copies::CopyState;
+use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::services::holdings::owner;
 use resources::resource::{
     Label, Persistence, Reservation, ReservationKind, VolumeMode, VolumeMount,

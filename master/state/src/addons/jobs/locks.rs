@@ -8,11 +8,10 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId};
 
 use crate::State;
-use crate::addons::services::holdings::owner;
 use crate::agents::Agent;
-use crate::command::{Code, Rejection, level};
+use crate::command::Rejection;
 use crate::reservations::ownership::locks::{Lock, LockKind};
-use crate::reservations::safeguards::{SafeguardAction, SafeguardKind, VolumeName, volume_name};
+use crate::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
 
 impl Agent {
     /// Returns this agent's copies of the volumes of a job, in the same order on both agents.
@@ -49,17 +48,6 @@ impl Agent {
         self.reject_guarded(SafeguardKind::Moving, locked.cloned().collect())
     }
 
-    fn reject_guarded(
-        &self,
-        guard: SafeguardKind,
-        volumes: Vec<Resource>,
-    ) -> Result<(), Rejection> {
-        if volumes.is_empty() {
-            return Ok(());
-        }
-        Err(Rejection::VolumesGuarded { agent_id: self.id.clone(), volumes, guard })
-    }
-
     /// Replaces a left-over volume by its disk when an order ends it, so that the lock never passes
     /// to a later volume with the same id.
     pub(crate) fn update_locks(&mut self, order: &Operation) {
@@ -81,68 +69,6 @@ impl Agent {
 }
 
 impl State {
-    /// Checks that moves allow a change of safeguards. A volume that was left behind can be
-    /// restored only if its current copy no longer exists, and no later move has left one.
-    pub(crate) fn check_safeguard_of_moved(
-        &self,
-        agent_id: &AgentId,
-        volumes: &[Resource],
-        action: SafeguardAction,
-    ) -> Result<(), Rejection> {
-        let agent = self.known_agent(agent_id)?;
-        if action != SafeguardAction::Restore {
-            return agent.check_not_locked(volumes);
-        }
-        let has_current_copy = |volume: &&Resource| {
-            let mut locks = agent.ownership.locks.values().filter(|lock| lock.covers(volume));
-            let current =
-                locks.find_map(Lock::moved_to).and_then(|it| self.agent_by_checkpoint(it));
-            // The copy of an instance's volume may have another id, but it has the same labels.
-            let mut others = current.into_iter().flat_map(|agent| agent.total.volumes());
-            let is_labelled = self.has_budget() && owner(volume).is_some();
-            let found = current.zip(volume_name(volume));
-            is_labelled && others.any(|it| it.reservations == volume.reservations)
-                || found.is_some_and(|(agent, (role, id))| {
-                    agent.total.find_volume(&role, &id).is_some()
-                })
-        };
-        let moved = volumes.iter().filter(has_current_copy).cloned().collect();
-        agent.reject_guarded(SafeguardKind::Moved, moved)?;
-        let mut names = volumes.iter().filter_map(volume_name);
-        match names.find_map(|name| Some((self.newest_left_behind(agent, &name)?, name))) {
-            Some((holder, (role, id))) if self.level >= level::WHOLE_RESERVATIONS => {
-                let reason = Code::NewerCopyLeft(role, id, holder.clone()).into();
-                let (agent_id, operation) = (agent_id.clone(), "RESTORE".to_owned());
-                Err(Rejection::Invalid { agent_id, operation, reason })
-            }
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    /// Returns whether this is the newest copy that moves have left of a volume whose current copy
-    /// was on an agent that has been removed.
-    #[must_use]
-    pub fn is_last_copy(&self, agent: &Agent, name: &VolumeName) -> bool {
-        let locks = agent.ownership.locks.values().filter(|lock| lock.has_volume(name));
-        locks.filter_map(Lock::moved_to).any(|it| self.agent_by_checkpoint(it).is_none())
-            && self.newest_left_behind(agent, name).is_none()
-    }
-
-    /// Returns the agent with the newest copy that moves have left of a volume, if that is newer
-    /// than the one that they left on `agent`. Visits every agent in that case.
-    fn newest_left_behind(&self, agent: &Agent, name: &VolumeName) -> Option<&AgentId> {
-        let left_on = |holder: &Agent| {
-            let mut locks = holder.ownership.locks.iter().filter(|(_, it)| it.has_volume(name));
-            locks.find_map(|(id, lock)| Some((*id, lock.moved_to()?.clone())))
-        };
-        let (own, lost) = left_on(agent)?;
-        let newer = self.agents().filter_map(|other| {
-            let (id, current) = left_on(other)?;
-            (id > own && current == lost).then_some((id, &other.id))
-        });
-        newer.max_by_key(|(id, _)| *id).map(|(_, holder)| holder)
-    }
-
     /// Makes restored volumes that moves left behind the current copies.
     pub(crate) fn unlock_restored(&mut self, agent_id: &AgentId, volumes: &[Resource]) {
         for name in volumes.iter().filter_map(volume_name) {

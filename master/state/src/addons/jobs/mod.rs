@@ -15,7 +15,6 @@
 //! - `sequence.rs`: the step loop, and the early end of a job
 //! - `switch.rs`: makes the new copy the current one
 //! - `locks.rs`: what a lock forbids
-//! - `successors.rs`: keeps an old copy while the one that replaced it cannot be used
 //! - `release.rs`: destroys and unreserves what an ended job has left
 //! - `moves/`, `backups/`: the requests, records and phases of each kind of job
 //! - `drains.rs`: the job that moves or stops all instances of an agent
@@ -27,7 +26,6 @@ mod locks;
 mod moves;
 mod release;
 mod sequence;
-pub mod successors;
 mod switch;
 mod target;
 

@@ -8,6 +8,7 @@ use resources::resource::Resource;
 use resources::types::id::AgentId;
 
 use crate::agents::Agent;
+use crate::command::moves::MoveRequest;
 use crate::command::{Effect, Rejection};
 use crate::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::reservations::safeguards::volume_name;
@@ -105,10 +106,29 @@ impl State {
         &mut self,
         now: Moment,
         source: &Agent,
-        target_id: &AgentId,
+        request: &MoveRequest,
         volumes: &[Resource],
     ) -> Vec<Effect> {
+        let target_id = &request.target;
         let Some(target) = self.agent(target_id) else { return Vec::new() };
+        if self.has_volume_records() {
+            let copies = self.copies_lost_by_move(request).into_iter();
+            let copies = copies.filter_map(|it| Some((target.job_of(it)?, it.clone())));
+            let mut effects = Vec::new();
+            for (id, copy) in Vec::from_iter(copies) {
+                let destroy = Operation::Destroy { volumes: vec![copy] };
+                // If the copy has to stay, the move is refused because its id is taken.
+                _ = self.order_for_job(
+                    now,
+                    (super::JOB_PREFIX, id),
+                    target_id,
+                    &destroy,
+                    &mut effects,
+                );
+            }
+            effects.extend(self.release_leftovers(now, target_id));
+            return effects;
+        }
         let older = target.ownership.locks.iter().filter(|(_, lock)| {
             lock.moved_to() == Some(&source.checkpoint_id)
                 && volumes.iter().any(|volume| lock.covers(volume))

@@ -46,6 +46,15 @@ impl State {
             let is_protected = |it: &&Resource| agent.safeguard(it) == Some(&Safeguard::Protected);
             protected.extend(volumes.iter().filter(is_protected).filter_map(successor));
         }
+        let target_id = self.agents.by_checkpoint.get(target).cloned();
+        for (agent_id, volumes) in &old {
+            for (volume, name) in volumes.iter().filter_map(|it| Some((it, volume_name(it)?))) {
+                let Some((target_id, new)) = target_id.as_ref().zip(successor(volume)) else {
+                    continue;
+                };
+                self.note_switch(now, (agent_id, &name), (target_id, &new));
+            }
+        }
         let agent = self.agent_by_checkpoint_mut(target).expect("a job fails without its target");
         agent.ownership.locks.remove_mut(&lock);
         for name in protected {

@@ -65,6 +65,15 @@ impl State {
         let order = |(prefix, it)| self.order_for_job(now, (prefix, id), agent_id, &it, effects);
         let ids = operations.into_iter().map(order).collect::<Result<_, _>>()?;
 
+        if let Owners::AsOn(source, originals) = owners {
+            for (old, new) in originals.iter().zip(parts) {
+                let Some((old, new)) = volume_name(old).zip(volume_name(&new.resource)) else {
+                    continue;
+                };
+                self.share_uid((&source.id, &old), (agent_id, &new));
+            }
+        }
+
         let may_extend = self.level >= level::WHOLE_RESERVATIONS;
         let agent = self.agent_mut(agent_id).expect("found above");
         for (position, Part { resource, .. }) in parts.iter().enumerate() {

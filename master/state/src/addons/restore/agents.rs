@@ -14,10 +14,10 @@ use crate::addons::services::holdings::owner;
 use crate::agents::reconcile::{Choice, unknown_processes};
 use crate::command::{Code, Effect, level};
 use crate::frameworks::tasks::{Process, Stopping};
-use crate::reservations::copies::CopyState;
 use crate::reservations::ownership::holds::{AgentHold, HoldCause, Stage};
 use crate::reservations::ownership::locks::LockKind;
 use crate::reservations::safeguards::volume_name;
+use crate::reservations::volumes::CopyState;
 use crate::values::name;
 use crate::{Agent, AgentStatus, Moment, State};
 

@@ -13,9 +13,9 @@ use resources::types::role::Role;
 use crate::addons::jobs::Phase;
 use crate::addons::services::holdings::{Owner, Part, owner};
 use crate::command::level;
-use crate::reservations::copies::{CopyState, Doubt};
 use crate::reservations::ownership::holds::Ruling;
 use crate::reservations::safeguards::{VolumeName, volume_name};
+use crate::reservations::volumes::{CopyState, Doubt};
 use crate::{Agent, State};
 
 /// The key that the copies of one volume share. Those of an instance may differ in their ids.
@@ -52,7 +52,7 @@ pub enum Condition {
 
 /// A copy that may be the current one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VolumeCopy {
+pub struct ReportedCopy {
     /// The agent that has it.
     pub agent_id: AgentId,
     /// Its role and id.
@@ -76,7 +76,7 @@ pub struct VolumeCopy {
     is_left_by_move: bool,
 }
 
-impl VolumeCopy {
+impl ReportedCopy {
     pub(super) const fn is_given_up(&self) -> bool {
         self.recorded.is_given_up()
     }
@@ -110,26 +110,26 @@ pub struct Conflict {
     /// Why the masters do not choose.
     pub doubt: Doubt,
     /// The candidates, the likely current one first.
-    pub copies: Vec<VolumeCopy>,
+    pub copies: Vec<ReportedCopy>,
 }
 
 /// Returns whether there are several copies, unless all were given up, as by a deleted service.
-pub(super) fn has_rivals(copies: &[VolumeCopy]) -> bool {
+pub(super) fn has_rivals(copies: &[ReportedCopy]) -> bool {
     copies.len() > 1 && copies.iter().any(|it| !it.is_given_up())
 }
 
 /// Returns whether an agent has brought a copy of an instance's volume that may be older than one
 /// which was dismissed without a successor. It must not become current for lack of a rival.
-fn has_late_copy(copies: &[VolumeCopy]) -> bool {
+fn has_late_copy(copies: &[ReportedCopy]) -> bool {
     let dismissed = copies.iter().filter(|it| it.is_dismissed() && owner(&it.volume).is_some());
-    let latest = dismissed.filter_map(VolumeCopy::generation).max();
+    let latest = dismissed.filter_map(ReportedCopy::generation).max();
     let kept = || copies.iter().filter(|it| !it.is_given_up());
     kept().any(|it| it.condition != Condition::Partial)
         && kept().all(|it| it.is_changed && it.generation() < latest)
 }
 
 /// Reduces the copies of one volume to those that the records cannot decide between, if any.
-fn candidates(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
+fn candidates(mut copies: Vec<ReportedCopy>) -> Option<Vec<ReportedCopy>> {
     if has_late_copy(&copies) {
         return Some(copies);
     }
@@ -141,12 +141,12 @@ fn candidates(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
     // An instance that had returned to an old copy would have its CPUs and memory there, or at
     // least would have started there later.
     let homes = copies.iter().filter(|it| it.has_instance && !it.is_given_up());
-    if let Some(started) = homes.map(VolumeCopy::generation).max() {
-        let is_later = |it: &VolumeCopy| started.is_some() && it.generation() > started;
+    if let Some(started) = homes.map(ReportedCopy::generation).max() {
+        let is_later = |it: &ReportedCopy| started.is_some() && it.generation() > started;
         copies.retain(|it| it.has_instance || !it.is_given_up() || is_later(it));
     }
     // A move that finished after the backup may have made its leftover the only copy.
-    let is_needed = |it: &VolumeCopy| it.is_given_up() && (it.has_instance || it.is_left_by_move);
+    let is_needed = |it: &ReportedCopy| it.is_given_up() && (it.has_instance || it.is_left_by_move);
     let is_in_doubt = has_rivals(&copies) || copies.iter().any(is_needed);
     // Serial numbers decide nothing, because a later volume may be that of an unfinished job.
     copies.sort_by_key(|it| (!it.has_instance, it.is_given_up()));
@@ -154,7 +154,7 @@ fn candidates(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
 }
 
 /// Puts the likely current copy first. The order is only advice.
-fn rank(copies: &mut [VolumeCopy]) {
+fn rank(copies: &mut [ReportedCopy]) {
     // A copy without a generation may have been started last, by an older release.
     let mut usable = copies.iter().filter(|it| it.condition == Condition::Usable);
     let are_comparable = usable.all(|it| it.generation().is_some());
@@ -167,7 +167,7 @@ fn rank(copies: &mut [VolumeCopy]) {
 }
 
 /// Returns the position of the copy that the stamps prove to be current.
-fn prove(copies: &[VolumeCopy]) -> Result<usize, Doubt> {
+fn prove(copies: &[ReportedCopy]) -> Result<usize, Doubt> {
     if !has_rivals(copies) {
         return Err(Doubt::Leftover);
     }
@@ -175,7 +175,7 @@ fn prove(copies: &[VolumeCopy]) -> Result<usize, Doubt> {
         return Err(Doubt::Unreported);
     }
     let stamps: Vec<_> = copies.iter().map(|it| (&it.checkpoint_id, it.report.as_ref())).collect();
-    let is_complete = |it: &VolumeCopy| it.condition != Condition::Partial;
+    let is_complete = |it: &ReportedCopy| it.condition != Condition::Partial;
     match compare(&stamps) {
         Verdict::Current(at) if copies[at].condition != Condition::Usable => Err(Doubt::Unusable),
         // A copy that was given up does not become current because its rivals are incomplete.
@@ -198,16 +198,16 @@ impl State {
 
     /// Returns the copies of each volume that the stamps have decided, the current one first.
     #[must_use]
-    pub fn settled_copies(&self) -> Vec<Vec<VolumeCopy>> {
+    pub fn settled_copies(&self) -> Vec<Vec<ReportedCopy>> {
         let settled = self.copies().map(|mut copies| {
             copies.retain(|it| it.is_settled);
-            copies.sort_by_key(VolumeCopy::is_given_up);
+            copies.sort_by_key(ReportedCopy::is_given_up);
             copies
         });
         settled.filter(|copies| has_rivals(copies)).collect()
     }
 
-    pub(super) fn conflict(&self, copies: Vec<VolumeCopy>) -> Option<Conflict> {
+    pub(super) fn conflict(&self, copies: Vec<ReportedCopy>) -> Option<Conflict> {
         let mut copies = candidates(copies)?;
         // Rejections name the first copy, so the order is part of `apply`.
         if self.level >= level::COPY_STATES {
@@ -227,8 +227,8 @@ impl State {
     }
 
     /// Returns all copies of each volume, during a restore.
-    pub(super) fn copies(&self) -> impl Iterator<Item = Vec<VolumeCopy>> + use<> {
-        let mut copies: BTreeMap<Identity, Vec<VolumeCopy>> = BTreeMap::new();
+    pub(super) fn copies(&self) -> impl Iterator<Item = Vec<ReportedCopy>> + use<> {
+        let mut copies: BTreeMap<Identity, Vec<ReportedCopy>> = BTreeMap::new();
         for agent in self.agents().take_while(|_| self.is_restore_unfinished()) {
             for (identity, copy) in self.copies_on(agent) {
                 copies.entry(identity).or_default().push(copy);
@@ -237,7 +237,7 @@ impl State {
         copies.into_values()
     }
 
-    fn copies_on(&self, agent: &Agent) -> Vec<(Identity, VolumeCopy)> {
+    fn copies_on(&self, agent: &Agent) -> Vec<(Identity, ReportedCopy)> {
         // Going by the agent's report makes the order of the reconciliations irrelevant.
         let (mut total, mut foreign) = (agent.total.clone(), Resources::new());
         if let Some(difference) = agent.status.difference() {
@@ -263,7 +263,7 @@ impl State {
                 _ if agent.is_available(&name) => Condition::Usable,
                 _ => Condition::Unavailable,
             };
-            let copy = VolumeCopy {
+            let copy = ReportedCopy {
                 agent_id: agent.id.clone(),
                 recorded,
                 condition,

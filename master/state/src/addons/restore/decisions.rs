@@ -7,15 +7,16 @@ use std::sync::Arc;
 use resources::containers::persistent::PersistentMap;
 use resources::types::id::{AgentId, LogIndex};
 
-use super::copies::{Condition, Conflict, VolumeCopy, has_rivals};
+use super::copies::{Condition, Conflict, ReportedCopy, has_rivals};
 use crate::addons::services::Discarded;
 use crate::addons::services::holdings::{Holdings, owner};
 use crate::agents::reconcile::ReconcileRefusal;
 use crate::command::restore::RestoreCommand;
 use crate::command::{Code, Effect, Rejection, Response, level};
-use crate::reservations::ownership::holds::{Doubt, HoldCause, Holds, Ruling, Stage};
+use crate::reservations::ownership::holds::{HoldCause, Holds, Ruling, Stage};
 use crate::reservations::ownership::locks::LockKind;
 use crate::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
+use crate::reservations::volumes::Doubt;
 use crate::{Agent, Moment, State};
 
 fn refusal(agent_id: &AgentId, reason: Code) -> Rejection {
@@ -93,7 +94,7 @@ impl State {
         if self.accept_left_copy(agent_id, name).is_some() {
             return Ok(vec![Effect::CapacityChanged(agent_id.clone())]);
         }
-        let is_kept = |copy: &VolumeCopy| copy.agent_id == *agent_id && copy.name == *name;
+        let is_kept = |copy: &ReportedCopy| copy.agent_id == *agent_id && copy.name == *name;
         let no_choice = || refusal(agent_id, Code::NoCopyInDoubt(name.0.clone(), name.1.clone()));
         let mut all = self.copies().find(|it| it.iter().any(is_kept)).ok_or_else(no_choice)?;
         let kept = all.iter().find(|it| is_kept(it)).cloned().expect("found above");
@@ -113,7 +114,7 @@ impl State {
         let effects = self.choose(now, &all, &kept, None);
         // The lost copy may have backups that are newer than the kept one. Only the scan after the
         // finish finds them, and an instance that started meanwhile would displace them.
-        let is_lost_home = |it: &VolumeCopy| {
+        let is_lost_home = |it: &ReportedCopy| {
             it.has_instance
                 && matches!(it.condition, Condition::Unavailable | Condition::Unreported)
         };
@@ -136,8 +137,8 @@ impl State {
     /// Names the first copy that prevents it.
     pub fn check_choice(
         &self,
-        copies: &[VolumeCopy],
-        kept: &VolumeCopy,
+        copies: &[ReportedCopy],
+        kept: &ReportedCopy,
         may_stop: bool,
     ) -> Result<(), Rejection> {
         if kept.is_half_moved() {
@@ -170,11 +171,11 @@ impl State {
         if self.level < level::COPY_STATES {
             return effects;
         }
-        let is_useless = |it: &VolumeCopy| {
+        let is_useless = |it: &ReportedCopy| {
             it.is_half_moved() || it.condition == Condition::Partial && it.is_given_up()
         };
         for all in self.copies() {
-            let is_current = |it: &VolumeCopy| {
+            let is_current = |it: &ReportedCopy| {
                 self.agent(&it.agent_id).is_some_and(|it| it.restore_stage() == Stage::Current)
             };
             let conflict = self.conflict(all.clone());
@@ -216,8 +217,8 @@ impl State {
     fn choose(
         &mut self,
         now: Moment,
-        copies: &[VolumeCopy],
-        kept: &VolumeCopy,
+        copies: &[ReportedCopy],
+        kept: &ReportedCopy,
         ruling: Option<Ruling>,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
@@ -227,6 +228,11 @@ impl State {
                 self.reinstate(now, copy);
             } else {
                 self.give_up(now, copy);
+                // The trash must keep it if the chosen copy is lost.
+                let (old, new) = ((&copy.agent_id, &copy.name), (&kept.agent_id, &kept.name));
+                if copy.condition != Condition::Partial && self.share_uid(new, old).is_some() {
+                    self.note_switch(now, old, new);
+                }
             }
             effects.push(Effect::CapacityChanged(copy.agent_id.clone()));
         }
@@ -239,7 +245,7 @@ impl State {
         effects
     }
 
-    fn close_doubt(&mut self, copy: &VolumeCopy, ruling: Option<Ruling>) {
+    fn close_doubt(&mut self, copy: &ReportedCopy, ruling: Option<Ruling>) {
         let Some(agent) = self.agent_mut(&copy.agent_id) else { return };
         let holds = &mut agent.ownership.holds;
         holds.changed.remove_mut(&copy.name);
@@ -249,7 +255,7 @@ impl State {
         }
     }
 
-    fn give_up(&mut self, now: Moment, copy: &VolumeCopy) {
+    fn give_up(&mut self, now: Moment, copy: &ReportedCopy) {
         let Some(agent) = self.agent_mut(&copy.agent_id) else { return };
         agent.keep_in_trash(now, &copy.volume);
         agent.ownership.holds.agent.holds_deletions = true;
@@ -257,7 +263,7 @@ impl State {
 
     /// Stops the tasks on a copy that was given up. The budget does not apply, because whatever
     /// they write from now on is lost.
-    fn stop_users(&mut self, copy: &VolumeCopy) -> Vec<Effect> {
+    fn stop_users(&mut self, copy: &ReportedCopy) -> Vec<Effect> {
         let agent = self.agent(&copy.agent_id).filter(|_| copy.is_used);
         let users = agent.into_iter().flat_map(|it| it.tasks.keys()).filter(|name| {
             self.task(&name.framework_id, &name.task_id).is_some_and(|task| {
@@ -270,7 +276,7 @@ impl State {
 
     /// Abandons a site that has lost its last volume but still has a task on record, which would
     /// otherwise count as the instance.
-    fn leave_site(&mut self, copy: &VolumeCopy) {
+    fn leave_site(&mut self, copy: &ReportedCopy) {
         let Some(owner) = owner(&copy.volume) else { return };
         let Some(service) = self.service(owner.service) else { return };
         let holdings = Holdings::of(self, owner.service);
@@ -286,7 +292,7 @@ impl State {
     }
 
     /// Cancels every scheduled deletion of a copy.
-    fn reinstate(&mut self, now: Moment, copy: &VolumeCopy) {
+    fn reinstate(&mut self, now: Moment, copy: &ReportedCopy) {
         let Some(agent) = self.agent_mut(&copy.agent_id) else { return };
         agent.remove_safeguard(SafeguardKind::Trashed, slice::from_ref(&copy.volume));
         let recovery = agent.superseded().find(|(_, it)| **it == copy.volume).map(|(id, _)| id);
@@ -319,7 +325,7 @@ impl State {
         }
         // Unrelated volumes may share an id, but the copies of an instance's volume are related.
         // Leftovers may stay in the trash: their volume may have been deleted on purpose.
-        let needs_choice = |copies: &Vec<VolumeCopy>| {
+        let needs_choice = |copies: &Vec<ReportedCopy>| {
             !is_forced || has_rivals(copies) || copies.iter().any(|it| it.has_instance)
         };
         let conflicts = self.restore_conflicts().into_iter().map(|it| it.copies);

@@ -33,6 +33,8 @@ pub enum StartHold {
     Unfilled(String),
     /// The instance of this name had left its only known copy, so a backup may be newer.
     LeftCopy(String, AgentId, VolumeName),
+    /// One of its volumes is lost, and nobody has confirmed that. The text says how.
+    Lost(VolumeName, String),
 }
 
 fn has_amounts(site: &Site) -> bool {
@@ -62,6 +64,7 @@ impl fmt::Display for StartHold {
                     "it had left {agent}, and the restored masters found no newer copy"
                 );
             }
+            Self::Lost((_, id), how) => return write!(f, "its volume {id} {how}"),
             Self::Unlabeled(message) => return write!(f, "{message}"),
             Self::Unfilled(_) => {
                 return f.write_str("its data was not restored (see `holdfast backup jobs`)");
@@ -86,8 +89,16 @@ impl State {
         }
         let reason = self.addons.restore.and_then(|_| self.restore_hold(service, holdings, index));
         reason
+            .or_else(|| self.loss_hold(service, holdings, index))
             .or_else(|| self.passed_over(service, holdings, index).map(StartHold::Unlabeled))
             .or_else(|| self.data_hold(service, holdings, index))
+    }
+
+    fn loss_hold(&self, service: &Service, holdings: &Holdings, index: u32) -> Option<StartHold> {
+        let loss = *self.losses_of_instance(service, holdings, index).first()?;
+        // A job that brings the data back holds the instance itself.
+        let is_restoring = self.restore_of(service, index).is_some();
+        (!is_restoring).then(|| StartHold::Lost(loss.name.clone(), loss.to_string()))
     }
 
     fn data_hold(&self, service: &Service, holdings: &Holdings, index: u32) -> Option<StartHold> {

@@ -17,13 +17,11 @@
 //! - `rollback.rs`: agents show that the masters went back in time, which sets fewer holds
 //! - `stamps.rs`: stores the agents' stamps of their copies
 //! - `copies.rs`: finds the volumes whose current copy is in doubt
-//! - `copy_state.rs`: the state of a copy, by the records and these doubts
 //! - `instances.rs`: the reasons for which an instance waits
 //! - `decisions.rs`: the stamps or an operator choose a copy, and an operator finishes the restore
 
 mod agents;
 mod copies;
-mod copy_state;
 mod decisions;
 mod instances;
 mod rollback;
@@ -37,7 +35,7 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
-pub use self::copies::{Condition, Conflict, VolumeCopy};
+pub use self::copies::{Condition, Conflict, ReportedCopy};
 pub use self::instances::StartHold;
 pub use self::rollback::Evidence;
 use super::services::{Lifecycle, TRASH_GRACE};

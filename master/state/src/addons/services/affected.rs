@@ -99,6 +99,7 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
         reservers: _,
         creators: _,
         leases: _,
+        tags: _,
         volume_index: _,
     } = &**ownership;
     let now = &new.ownership;
@@ -131,6 +132,9 @@ impl State {
             return all();
         }
         let mut changes = Changes::default();
+        if !self.reservations.losses.ptr_eq(&earlier.reservations.losses) {
+            changes.add_users(self, self.losses().chain(earlier.losses()).map(|it| &it.volume));
+        }
         for record in self.addons.services.changed_since(&earlier.addons.services) {
             let both = earlier.service(record.name()).zip(self.service(record.name()));
             changes.add(record.name(), both.map_or(Scope::All, |(old, it)| it.changed_since(old)));

@@ -183,6 +183,7 @@ impl State {
         if matches!(command.action, ServiceAction::Apply { .. }) {
             self.record_version(now, &mut service);
         }
+        effects.extend(self.confirm_service_losses(name, &command.action));
         let outcome = ServiceOutcome { change, revision: service.revision, differences };
         self.addons.services.insert_mut(name.clone(), Arc::new(service));
         self.log_request(now, principal, command, &outcome);

@@ -1,14 +1,18 @@
-//! The id and form of an instance's new volumes.
+//! The id and form of an instance's new volumes, and what its service knows about existing ones.
 
 use std::sync::Arc;
 
 use resources::resource::{Disk, Persistence, Resource, VolumeMode, VolumeMount};
 use resources::types::id::VolumeId;
 
-use super::Service;
 use super::definition::{Definition, Volume};
-use super::holdings::last_serial;
-use crate::Agent;
+use super::holdings::{Holdings, last_serial, owner};
+use super::{Discarded, Service};
+use crate::command::Effect;
+use crate::command::service::ServiceAction;
+use crate::reservations::safeguards::volume_name;
+use crate::reservations::volumes::{CopyState, Loss};
+use crate::{Agent, State};
 
 impl Volume {
     /// Returns the name under which it appears in the sandbox. A longer path is mounted from it.
@@ -55,5 +59,101 @@ impl Definition {
             None => Some(usual),
             Some(last) => VolumeId::parse(format!("{usual}.{}", last.saturating_add(1))).ok(),
         }
+    }
+}
+
+impl State {
+    pub(crate) fn is_discarded(&self, agent: &Agent, volume: &Resource) -> bool {
+        let service = owner(volume).and_then(|it| self.service(it.service));
+        service.zip(volume_name(volume)).is_some_and(|(it, (role, volume_id))| {
+            let checkpoint_id = agent.checkpoint_id.clone();
+            it.discarded.contains(&Discarded { checkpoint_id, role, volume_id })
+        })
+    }
+
+    /// The copies of an instance's volume may have different ids.
+    pub(crate) fn volumes_labelled_like(
+        &self,
+        volume: &Resource,
+    ) -> Option<Vec<(&Agent, &Resource)>> {
+        let own = owner(volume).filter(|it| self.service(it.service).is_some())?;
+        let mut all = self.volumes_of_instance(own.service, own.index);
+        all.retain(|(_, it)| {
+            it.reservation_role() == volume.reservation_role()
+                && owner(it).is_some_and(|other| other.part == own.part)
+        });
+        Some(all)
+    }
+
+    /// Returns whether the instance that owns a volume has left it, or has a second usable copy.
+    pub(crate) fn has_other_home(&self, agent: &Agent, volume: &Resource) -> bool {
+        let (Some(own), role) = (owner(volume), volume.reservation_role()) else { return false };
+        let service = self.service(own.service).filter(|it| Some(&it.definition.role) == role);
+        let is_second = |(holder, copy): (&Agent, &Resource)| {
+            holder.id != agent.id
+                && copy.reservation_role() == role
+                && owner(copy).is_some_and(|it| it.part == own.part)
+                && self.copy_state(holder, copy) == CopyState::Current
+        };
+        service.is_some_and(|it| {
+            let has_left = |holder: &Agent| {
+                it.instance(own.index).abandonment(&holder.checkpoint_id).is_some()
+            };
+            let copies = self.volumes_of_instance(own.service, own.index).into_iter();
+            has_left(agent) || copies.filter(|(holder, _)| !has_left(holder)).any(is_second)
+        })
+    }
+
+    /// Confirms the losses that a request gives up on. It runs before the new record is stored.
+    pub(super) fn confirm_service_losses(
+        &mut self,
+        name: &str,
+        action: &ServiceAction,
+    ) -> Vec<Effect> {
+        let Some(old) = self.service(name) else {
+            // These belong to an earlier service of this name, which was deleted.
+            return self
+                .confirm_losses(|it| owner(&it.volume).is_some_and(|it| it.service == name));
+        };
+        let only = if let ServiceAction::Replace { instance, .. } = action {
+            old.index_of(instance)
+        } else if *action == (ServiceAction::Delete { deletes_volumes: true }) {
+            None
+        } else {
+            return Vec::new();
+        };
+        let is_given_up = |loss: &&Loss| {
+            // A deletion keeps borrowed volumes, and so their losses.
+            let user =
+                if only.is_some() { self.user_of(&loss.volume) } else { owner(&loss.volume) };
+            old.roles.contains(&loss.name.0)
+                && user.is_some_and(|it| it.service == name && only.is_none_or(|at| at == it.index))
+        };
+        let uids = Vec::from_iter(self.losses().filter(is_given_up).map(|it| it.uid));
+        self.confirm_losses(|it| uids.contains(&it.uid))
+    }
+
+    /// Returns the unconfirmed losses of the volumes that an instance would get new and empty.
+    #[must_use]
+    pub fn losses_of_instance(
+        &self,
+        service: &Service,
+        holdings: &Holdings,
+        index: u32,
+    ) -> Vec<&Loss> {
+        if self.losses().next().is_none() {
+            return Vec::new();
+        }
+        let (_, definition) = service.target(index);
+        let lacking = self.lacking_volumes(service, holdings, index).into_iter();
+        let names = lacking.filter_map(|volume| {
+            let id = service.id_of(&(index, definition.role.clone(), volume.name.clone()))?;
+            Some((definition.role.clone(), id))
+        });
+        let is_own = |loss: &&Loss| {
+            let user = self.user_of(&loss.volume);
+            user.is_some_and(|it| it.service == service.name() && it.index == index)
+        };
+        names.flat_map(|name| self.losses_of(&name)).filter(is_own).collect()
     }
 }

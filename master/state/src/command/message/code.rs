@@ -188,4 +188,6 @@ pub enum Code {
     ReservationHasOtherVolume(MoveSubject, VolumeId),
     // Shared settings
     Settings(Box<crate::values::SharedFlags>),
+    // Volume records
+    OtherVolume(Role, VolumeId),
 }

@@ -98,6 +98,7 @@ pub(super) fn sentence(code: &Code) -> String {
             "{subject} cannot move whole, because it is static, has no label or belongs to a \
              service; use `holdfast volume move` or `holdfast service move`"
         ),
+        OtherVolume(role, id) => format!("it has no volume {role}/{id} with this uid"),
         NewerCopyLeft(role, id, agent) => format!(
             "a later move left a newer copy of {role}/{id} on agent {agent}; use `holdfast volume \
              restore {agent}/{role}/{id}`, or destroy that copy first"

@@ -1,6 +1,5 @@
 //! The holds on one agent after a restore of the masters. `addons/restore/` sets and lifts them.
 
-use agent_protocol::copy::Flaw;
 use resources::containers::persistent::PersistentMap;
 use resources::resource::Resource;
 use resources::set::Resources;
@@ -8,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::agents::Agent;
 use crate::reservations::safeguards::{VolumeName, volume_name};
+use crate::values::Doubt;
 
 /// How far the masters have caught up with an agent since they were restored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,23 +49,6 @@ pub(crate) struct AgentHold {
     pub(crate) holds_deletions: bool,
     #[serde(default, skip_serializing_if = "HoldCause::is_restore")]
     pub(crate) cause: HoldCause,
-}
-
-/// Why restored masters take none of a volume's copies for the current one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Doubt {
-    /// An agent that may have a newer copy has not reported its volumes.
-    Unreported,
-    /// No copy descends from all others, or one was used after it had been replaced.
-    Diverged,
-    /// The stamp of a copy proves nothing.
-    Flawed(Flaw),
-    /// The newest copy is incomplete or unavailable.
-    Unusable,
-    /// The records say that every copy was given up.
-    Leftover,
-    /// The stamps show the current copy, but the others cannot go to the trash yet.
-    Deferred,
 }
 
 /// The result of comparing a copy with its rivals.

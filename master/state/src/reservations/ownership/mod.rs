@@ -33,6 +33,7 @@ use self::locks::Lock;
 use self::purges::{Claim, PurgeId};
 pub use self::reclaim::ReclaimOrder;
 use super::safeguards::{Safeguard, VolumeName, volume_name};
+use super::volumes::tags::Tags;
 use crate::agents::Agent;
 use crate::operations::OrderContext;
 
@@ -53,6 +54,8 @@ pub(crate) struct Ownership {
     pub(crate) reports: PersistentMap<VolumeName, CopyReport>,
     /// Protected and trashed volumes. Snapshots store them in the agent's own row.
     pub(crate) safeguards: PersistentMap<VolumeName, Safeguard>,
+    /// The uids and histories of the volumes.
+    pub(crate) tags: Tags,
     /// Derived from the agent's total, and neither stored nor digested.
     pub(crate) volume_index: VolumeIndex,
 }

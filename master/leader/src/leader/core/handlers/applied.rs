@@ -146,6 +146,9 @@ impl Core {
             | Change::AclsReplaced
             | Change::LeaseExpiring(_)
             | Change::SafeguardChanged(_)
+            | Change::CopyChanged(_)
+            | Change::LossRecorded(_)
+            | Change::LossCleared(_)
             | Change::PurgeStarted(..)
             | Change::PurgeAgentFinished(..)
             | Change::PurgeCancelled(_)

@@ -9,8 +9,8 @@ use resources::resource::Resource;
 use crate::hooks;
 use crate::leader::core::order_batches::order_messages;
 use crate::state::command::SyncStatus;
-use crate::state::reservations::copies::CopyState;
 use crate::state::reservations::safeguards::volume_name;
+use crate::state::reservations::volumes::CopyState;
 use crate::state::{Agent, Presence, State};
 
 /// Stamps an agent's orders and packs them into messages.
@@ -53,12 +53,12 @@ fn stamping(state: &State, agent: &Agent, order: &Order) -> Option<Stamping> {
 fn parents(state: &State, agent: &Agent, volume: &Resource) -> Vec<Parent> {
     // An order may be sent long after its acceptance, when its own copy has been replaced.
     let stored = agent.stored_volume(volume);
-    if stored.is_none_or(|it| hooks::copy_state(state, agent, it) != CopyState::Current) {
+    if stored.is_none_or(|it| state.copy_state(agent, it) != CopyState::Current) {
         return Vec::new();
     }
     let parents =
         hooks::copies_of(state, agent, volume).into_iter().filter_map(|(holder, copy)| {
-            let is_given_up = match hooks::copy_state(state, holder, copy) {
+            let is_given_up = match state.copy_state(holder, copy) {
                 CopyState::Trashed => true,
                 // The old copy of a recovery may be newer than the backup.
                 CopyState::Superseded | CopyState::InDoubt(_) | CopyState::Lost => false,

@@ -15,9 +15,9 @@ use crate::addons::services::{Discarded, Replaced, Service, TRASH_GRACE};
 use crate::command::Effect;
 use crate::command::backup::JobError;
 use crate::placement::room::Room;
-use crate::reservations::copies::CopyState;
 use crate::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::reservations::safeguards::SafeguardKind;
+use crate::reservations::volumes::CopyState;
 use crate::{Agent, State};
 
 impl Service {
@@ -163,7 +163,11 @@ impl Draft<'_> {
         let (_, last, _) =
             all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
         let job = self.job(JobKind::KeepRecovered, index, last)?;
-        for (_, agent, volume) in all {
+        // A copy on another agent has other writes, and so needs a choice of its own.
+        let last = &last.id;
+        let is_chosen = |it: &Agent| it.id == *last || !self.before.has_volume_records();
+        let chosen = Vec::from_iter(all.iter().filter(|it| is_chosen(it.1)).copied());
+        for (_, agent, volume) in chosen {
             agent.check_trashable(volume)?;
             let agent = self.state.agent_mut(&agent.id).expect("found above");
             let volumes = std::slice::from_ref(volume);

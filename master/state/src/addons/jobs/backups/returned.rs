@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use resources::resource::Resource;
 
@@ -14,17 +13,7 @@ use crate::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::reservations::safeguards::{Safeguard, VolumeName, volume_name};
 use crate::{Agent, GoneAgent, Moment, State};
 
-/// The grace period of a copy that only an operator should destroy.
-const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
-
 impl State {
-    /// Returns whether a copy in the trash has no deadline, as after the adoption of its agent.
-    #[must_use]
-    pub fn is_set_aside(&self, agent: &Agent, copy: &Resource) -> bool {
-        let Some(Safeguard::Trashed { until, .. }) = agent.safeguard(copy) else { return false };
-        until.since(self.clock()) > CENTURY / 2
-    }
-
     /// `agent` is not stored yet. `outdated` has the names that other agents have taken meanwhile.
     pub(crate) fn set_aside_returned(
         &mut self,
@@ -60,11 +49,13 @@ impl State {
             });
             if let Some(it) = instance.filter(|_| !was_destroyed) {
                 instances.entry((it.service, it.index)).or_default().push(volume.clone());
-            } else if was_destroyed || outdated.contains(&name) {
+            } else if was_destroyed {
                 let was_protected = agent.safeguard(volume) == Some(&Safeguard::Protected);
-                let until = now.clock + if was_destroyed { TRASH_GRACE } else { CENTURY };
+                let until = now.clock + TRASH_GRACE;
                 let trashed = Safeguard::Trashed { until, principal: None, was_protected };
                 agent.ownership.safeguards.insert_mut(name, trashed);
+            } else if outdated.contains(&name) {
+                agent.set_aside(volume, now.clock);
             }
         }
         for (instance, volumes) in instances {

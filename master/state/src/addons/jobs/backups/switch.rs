@@ -17,7 +17,7 @@ use crate::command::backup::JobError;
 use crate::command::{Code, Effect, level};
 use crate::placement::choice::Chooser;
 use crate::reservations::ownership::locks::LockKind;
-use crate::reservations::safeguards::{Safeguard, SafeguardKind};
+use crate::reservations::safeguards::{Safeguard, SafeguardKind, volume_name};
 use crate::{Agent, Moment, State};
 
 impl Agent {
@@ -130,6 +130,12 @@ impl State {
         for (site, mut volumes) in sites.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
             if site.checkpoint_id != job.agent {
                 service.abandon(&site, is_recovery && job.is_forced);
+            }
+            // A borrowed volume stays its owner's, but no longer has the instance's newest data.
+            for name in volumes.iter().filter(|it| is_borrowed(it)).filter_map(volume_name) {
+                if let Some(agent) = self.agent_mut(&site.agent_id) {
+                    agent.note_replaced(&name, now.wall);
+                }
             }
             volumes.retain(|it| !is_borrowed(it));
             if !volumes.is_empty() {

@@ -24,6 +24,7 @@ use crate::command::{Code, Effect};
 use crate::placement::choice::Chooser;
 use crate::placement::room::{Room, Want};
 use crate::reservations::ownership::locks;
+use crate::reservations::safeguards::volume_name;
 
 /// The new volumes that a job should fill.
 pub(super) struct Filling<'a> {
@@ -208,6 +209,7 @@ impl<'a> Draft<'a> {
         let owners = Owners::Framework(&service.framework_id);
         let new = Target { agent_id: &agent.id, parts: &parts, restored, owners };
         job.operation_ids = self.state.open_target(self.now, job.id, &new, &mut self.effects)?;
+        self.continue_volumes(filling, &job, &agent.id);
         // The lost reservations still count, and must not keep the instance down.
         if kind != JobKind::Recover
             && let Some((role, name, consumed, limit)) =
@@ -217,6 +219,19 @@ impl<'a> Draft<'a> {
         }
         self.effects.push(Effect::CapacityChanged(agent.id.clone()));
         Ok(job)
+    }
+
+    /// Gives the new volumes of a job the uids of those that they replace, or of the lost ones.
+    fn continue_volumes(&mut self, filling: &Filling<'_>, job: &Job, target: &AgentId) {
+        for (name, id) in job.volumes.iter().filter(|_| job.kind != JobKind::Clone) {
+            let new = (job.role.clone(), id.clone());
+            let old = filling.home.as_ref().and_then(|site| {
+                let own = filling.service.volumes(self.before, site);
+                Some((&site.agent_id, volume_name(own.iter().find(|it| it.0 == name)?.1)?))
+            });
+            old.and_then(|(holder, old)| self.state.share_uid((holder, &old), (target, &new)))
+                .or_else(|| self.state.continue_lost(target, &new));
+        }
     }
 
     /// Returns the wanted agent, or else the one with the most unreserved disk that fits. An agent

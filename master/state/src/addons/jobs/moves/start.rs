@@ -26,7 +26,7 @@ use crate::frameworks::tasks::dedup_capacity_changes;
 use crate::placement::room::{Room, Want};
 use crate::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::reservations::ownership::purges::Scope;
-use crate::reservations::safeguards::{SafeguardAction, SafeguardKind, volume_name};
+use crate::reservations::safeguards::{SafeguardKind, volume_name};
 use crate::{Moment, State};
 
 fn refusal(agent_id: &AgentId, code: Code) -> Rejection {
@@ -101,7 +101,7 @@ impl State {
     fn check_not_trashed(&self, source: &Agent, subject: &MoveSubject) -> Result<(), Rejection> {
         let is_part = |it: &&Resource| Some(&it.reservations) == subject.stack();
         let left = Vec::from_iter(source.trashed().filter(is_part).cloned());
-        self.check_safeguard_of_moved(&source.id, &left, SafeguardAction::Restore)?;
+        self.check_restorable(source, &left)?;
         source.check_no_safeguard(SafeguardKind::Trashed, &left)
     }
 
@@ -142,7 +142,7 @@ impl State {
             .map_err(|reason| refusal(&request.target, reason))?;
 
         let (mut draft, id) = (self.clone(), self.addons.jobs.next_id());
-        let mut effects = draft.release_older_copies(now, &source, &request.target, &volumes);
+        let mut effects = draft.release_older_copies(now, &source, request, &volumes);
         let placed = self.place_move(draft.known_agent(&request.target)?, request, &wanted)?;
         let (agent_id, owners) = (&request.target, Owners::AsOn(&source, &wanted));
         let new = Target { agent_id, parts: &placed, restored: Vec::new(), owners };
