@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use schema::{Agent, ErrorReason, Reservation, Volume, WithAbsence, WithAttributes, routes};
+use schema::{
+    Agent, ErrorReason, Reservation, Volume, WithAbsence, WithAttributes, WithUid, routes,
+};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
@@ -83,6 +85,15 @@ impl Client {
     ) -> Result<Cache<WithAbsence<Volume>>, Error> {
         let source = Source::list(&routes::list_volumes().path, filters)?;
         Cache::<WithAbsence<Volume>>::open(self, source, |it| it.agent_id.as_str()).await
+    }
+
+    /// Like [`Self::cache_volumes`], and adds each volume's uid.
+    pub async fn cache_volumes_with_uid(
+        &self,
+        filters: Filters<'_>,
+    ) -> Result<Cache<WithUid<WithAbsence<Volume>>>, Error> {
+        let source = Source::list(&routes::list_volumes().path, filters)?;
+        Cache::<WithUid<WithAbsence<Volume>>>::open(self, source, |it| it.agent_id.as_str()).await
     }
 }
 

@@ -143,6 +143,19 @@ impl Client {
         self.filter(routes::list_volumes().returning(), filters).await
     }
 
+    /// Like [`Self::volumes_with_absence`], and adds each volume's uid.
+    pub async fn volumes_with_uid(
+        &self,
+        filters: Filters<'_>,
+    ) -> Result<Vec<schema::WithUid<WithAbsence<Volume>>>, Error> {
+        self.filter(routes::list_volumes().returning(), filters).await
+    }
+
+    /// Reads one volume with its copies, or a lost one, by its `uid` or its `role` and `id`.
+    pub async fn volume_record(&self, name: Filters<'_>) -> Result<schema::VolumeRecord, Error> {
+        self.call(schema::routes::get_volume_record().query(name.iter().copied())).send().await
+    }
+
     /// Returns the reservations and volumes of one role, or of all, as input for [`Self::apply`].
     pub async fn export(&self, role: Option<&str>) -> Result<DesiredState, Error> {
         self.call(schema::routes::export_state().query(role.map(|it| ("role", it)))).send().await

@@ -1543,12 +1543,21 @@ pub struct Event {
     pub reservation_expiring: ::core::option::Option<event::ReservationExpiring>,
     #[prost(message, optional, tag = "106")]
     pub volumes_safeguarded: ::core::option::Option<call::SafeguardVolumes>,
+    #[prost(message, optional, tag = "107")]
+    pub volume_copy_updated: ::core::option::Option<event::VolumeCopyUpdated>,
+    #[prost(message, optional, tag = "108")]
+    pub volume_loss_recorded: ::core::option::Option<event::VolumeLoss>,
+    #[prost(message, optional, tag = "109")]
+    pub volume_loss_cleared: ::core::option::Option<event::VolumeLoss>,
     /// Where it stands in the log: given as `after`, it continues the stream behind this event.
     #[prost(string, optional, tag = "120")]
     pub place: ::core::option::Option<::prost::alloc::string::String>,
     /// When it happened.
     #[prost(message, optional, tag = "121")]
     pub time: ::core::option::Option<super::TimeInfo>,
+    /// The uids of the volumes that one of our events is about.
+    #[prost(message, repeated, tag = "122")]
+    pub uids: ::prost::alloc::vec::Vec<event::VolumeUid>,
 }
 /// Nested message and enum types in `Event`.
 pub mod event {
@@ -1739,6 +1748,68 @@ pub mod event {
             "/mesos.v1.master.Event.ReservationExpiring".into()
         }
     }
+    /// A copy of a volume has another state: one of those in the volume's record, or "destroyed".
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct VolumeCopyUpdated {
+        #[prost(message, required, tag = "1")]
+        pub agent_id: super::super::AgentId,
+        #[prost(message, required, tag = "2")]
+        pub volume: super::super::Resource,
+        #[prost(string, required, tag = "3")]
+        pub state: ::prost::alloc::string::String,
+        #[prost(bool, required, tag = "4")]
+        pub awaits_import: bool,
+    }
+    impl ::prost::Name for VolumeCopyUpdated {
+        const NAME: &'static str = "VolumeCopyUpdated";
+        const PACKAGE: &'static str = "mesos.v1.master";
+        fn full_name() -> ::prost::alloc::string::String {
+            "mesos.v1.master.Event.VolumeCopyUpdated".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/mesos.v1.master.Event.VolumeCopyUpdated".into()
+        }
+    }
+    /// The loss of a volume's current copy, which was on this agent.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct VolumeLoss {
+        #[prost(message, required, tag = "1")]
+        pub agent_id: super::super::AgentId,
+        #[prost(message, required, tag = "2")]
+        pub volume: super::super::Resource,
+        #[prost(string, required, tag = "3")]
+        pub cause: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for VolumeLoss {
+        const NAME: &'static str = "VolumeLoss";
+        const PACKAGE: &'static str = "mesos.v1.master";
+        fn full_name() -> ::prost::alloc::string::String {
+            "mesos.v1.master.Event.VolumeLoss".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/mesos.v1.master.Event.VolumeLoss".into()
+        }
+    }
+    /// The uid that all copies of a volume share.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct VolumeUid {
+        #[prost(string, required, tag = "1")]
+        pub role: ::prost::alloc::string::String,
+        #[prost(string, required, tag = "2")]
+        pub id: ::prost::alloc::string::String,
+        #[prost(string, required, tag = "3")]
+        pub uid: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for VolumeUid {
+        const NAME: &'static str = "VolumeUid";
+        const PACKAGE: &'static str = "mesos.v1.master";
+        fn full_name() -> ::prost::alloc::string::String {
+            "mesos.v1.master.Event.VolumeUid".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/mesos.v1.master.Event.VolumeUid".into()
+        }
+    }
     /// A role has another quota; without `config` it has none.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct QuotaUpdated {
@@ -1804,6 +1875,9 @@ pub mod event {
         AgentUpdated = 104,
         ReservationExpiring = 105,
         VolumesSafeguarded = 106,
+        VolumeCopyUpdated = 107,
+        VolumeLossRecorded = 108,
+        VolumeLossCleared = 109,
     }
     impl Type {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1829,6 +1903,9 @@ pub mod event {
                 Self::AgentUpdated => "AGENT_UPDATED",
                 Self::ReservationExpiring => "RESERVATION_EXPIRING",
                 Self::VolumesSafeguarded => "VOLUMES_SAFEGUARDED",
+                Self::VolumeCopyUpdated => "VOLUME_COPY_UPDATED",
+                Self::VolumeLossRecorded => "VOLUME_LOSS_RECORDED",
+                Self::VolumeLossCleared => "VOLUME_LOSS_CLEARED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1851,6 +1928,9 @@ pub mod event {
                 "AGENT_UPDATED" => Some(Self::AgentUpdated),
                 "RESERVATION_EXPIRING" => Some(Self::ReservationExpiring),
                 "VOLUMES_SAFEGUARDED" => Some(Self::VolumesSafeguarded),
+                "VOLUME_COPY_UPDATED" => Some(Self::VolumeCopyUpdated),
+                "VOLUME_LOSS_RECORDED" => Some(Self::VolumeLossRecorded),
+                "VOLUME_LOSS_CLEARED" => Some(Self::VolumeLossCleared),
                 _ => None,
             }
         }

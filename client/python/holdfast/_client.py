@@ -20,7 +20,16 @@ from ._config import Config, File, load, read_text
 from ._events import Stream
 from ._leader import Leader, Reply, Request
 from .errors import ConfigError, Failed, Refused
-from .schema import Agent, ApplyResult, DesiredState, Event, Reservation, TransactionStatus, Volume
+from .schema import (
+    Agent,
+    ApplyResult,
+    DesiredState,
+    Event,
+    Reservation,
+    TransactionStatus,
+    Volume,
+    VolumeRecord,
+)
 
 T = TypeVar("T")
 Parameter = str | int | bool | None
@@ -130,6 +139,10 @@ class Client:
     def volumes(self, **filters: Parameter) -> list[Volume]:
         """Lists volumes, as in `volumes(role="db", id="orders")`."""
         return self._list("/api/v1/volumes", filters)
+
+    def volume_record(self, **name: Parameter) -> VolumeRecord:
+        """Reads one volume with its copies, or a lost one, by its `uid` or its `role` and `id`."""
+        return cast(VolumeRecord, self.call("GET", "/api/v1/volumes/record", query=name))
 
     def cache_agents(self) -> "Cache[Agent]":
         """Lists agents, and keeps the list current."""

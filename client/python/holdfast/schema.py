@@ -93,6 +93,43 @@ class Volume(_Placed):
     superseded: NotRequired[bool]
     move_id: NotRequired[int | None]
     absence: NotRequired[Absence]
+    uid: NotRequired[str]
+
+
+class VolumeUser(TypedDict, total=False):
+    instance: str
+    framework_id: str
+
+
+class VolumeCopy(TypedDict):
+    """`state` is current, filling, superseded, trashed, in_doubt or lost."""
+
+    agent_id: str
+    hostname: str
+    state: str
+    unavailable: bool
+    awaits_import: bool
+    replaced_at: float | None
+
+
+class VolumeLoss(TypedDict):
+    """`cause` is agent_gone, destroyed or forgotten."""
+
+    agent_id: str
+    time: float
+    cause: str
+
+
+class VolumeRecord(TypedDict):
+    """`copies` has those with the newest data first."""
+
+    uid: NotRequired[str]
+    role: str
+    id: str
+    user: VolumeUser | None
+    copies: list[VolumeCopy]
+    loss: VolumeLoss | None
+    saved_at: float | None
 
 
 # A label without a value has None. A list lets a key repeat.
@@ -210,5 +247,9 @@ class Event(TypedDict, total=False):
     message: str
     expires_in: float
     volumes: list[str]
+    uid: str
+    uids: dict[str, str]
+    awaits_import: bool
+    cause: str
     removed: list[Resource]
     added: list[Resource]

@@ -44,6 +44,7 @@ pub struct Event {
     pub operation: Option<String>,
     /// The state of the task or operation. Agents and frameworks are `ACTIVE` or `INACTIVE`.
     /// A removed agent is `UNREACHABLE`, `UNREGISTERED`, `GONE` or `SUPERSEDED` by a new id.
+    /// A copy has its state in the volume's record, or `destroyed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
     /// The explanation of the state.
@@ -55,6 +56,18 @@ pub struct Event {
     /// The ids of the volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// The uid of the volume. Absent if there are several, and below feature level 18.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uid: Option<String>,
+    /// The uids of the volumes, each under its `ROLE/ID`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub uids: BTreeMap<String, String>,
+    /// Whether the copy waits for an import.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaits_import: Option<bool>,
+    /// The cause of the loss, as in the volume's record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// The resources that the agent no longer has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<Resource>,
@@ -88,5 +101,9 @@ open_enum! {
         FrameworkAdded = "FRAMEWORK_ADDED": "A framework subscribed for the first time.",
         FrameworkUpdated = "FRAMEWORK_UPDATED": "A framework's connection or information changed.",
         FrameworkRemoved = "FRAMEWORK_REMOVED": "A framework was removed.",
+        VolumeCopyUpdated = "VOLUME_COPY_UPDATED":
+            "A copy of a volume has another state, or is destroyed.",
+        VolumeLossRecorded = "VOLUME_LOSS_RECORDED": "A volume has lost its current copy.",
+        VolumeLossCleared = "VOLUME_LOSS_CLEARED": "A loss was confirmed, or the data is back.",
     }
 }

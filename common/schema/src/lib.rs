@@ -6,6 +6,7 @@
 //! - `desired.rs`: the desired state of volumes and reservations
 //! - `settings.rs`: the flags that hosts share
 //! - `advice.rs`: the steps that end a fault
+//! - `volume_records.rs`: a volume's uid, copies and loss
 //! - `servers/`, `agents/`, `inventory.rs`, `operations.rs`, `jobs/`, `services/`,
 //!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
 //! - `mesos/`: the responses of Mesos' endpoints, as far as clients read them
@@ -100,6 +101,7 @@ mod security;
 mod servers;
 mod services;
 mod settings;
+mod volume_records;
 
 use forms::resource;
 
@@ -121,3 +123,4 @@ pub use crate::security::*;
 pub use crate::servers::*;
 pub use crate::services::*;
 pub use crate::settings::*;
+pub use crate::volume_records::*;

@@ -96,6 +96,15 @@ open_enum! {
         OutcomeUnknown = "OUTCOME_UNKNOWN": "The call may take effect. Repeat it with its key.",
         WaitTimeout = "WAIT_TIMEOUT": "The call is committed, but not yet confirmed by its agents.",
         Internal = "INTERNAL": "The master has met a bug.",
+        AgentUnreachable = "AGENT_UNREACHABLE": "The agent is absent. Try again when it is back.",
+        AgentInactive = "AGENT_INACTIVE":
+            "The agent is deactivated or draining. Try again when it is active.",
+        VolumeUnavailable = "VOLUME_UNAVAILABLE":
+            "The volume's directory is missing. Try again when it is back.",
+        RestoreOpen = "RESTORE_OPEN": "Try again when the restore of the masters is finished.",
+        UpgradeUnfinished = "UPGRADE_UNFINISHED": "Try again after `holdfast upgrade finish`.",
+        InvalidItem = "INVALID_ITEM":
+            "An item cannot be applied as the file has it. Waiting does not help.",
     }
 }
 

@@ -242,7 +242,9 @@ impl App {
                 retry_after: Duration::from_secs(1),
             });
         }
-        Err(ApiError::conflict(
+        Err(ApiError::refused(
+            http::StatusCode::CONFLICT,
+            schema::ErrorReason::UpgradeUnfinished,
             format!(
                 "This needs feature level {level}, and the cluster stays at level {active} until \
                  `holdfast upgrade finish`"

@@ -78,7 +78,7 @@ use self::request::redirect::LeaderLocation;
 use self::request::route::{self, Entry, MemberCall, Mesos, Target};
 use self::request::{ApiRequest, forward, staleness};
 use self::resources::{
-    agents, desired, inventory, operations, purges, reconcile, tasks, transaction,
+    agents, desired, inventory, operations, purges, reconcile, tasks, transaction, volume_records,
 };
 use self::services::backups;
 use self::services::write::Change;
@@ -299,6 +299,9 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
             inventory::reservations(app, request, request.consistency()?).await
         }
         Route::ListVolumes => inventory::volumes(app, request, request.consistency()?).await,
+        Route::GetVolumeRecord => reader.state(&|it| volume_records::show(app, it, request)).await,
+        Route::ForgetVolume => Box::pin(volume_records::forget(app, request)).await,
+        Route::NoteVolumeBackup => Box::pin(volume_records::note_backup(app, request)).await,
         Route::IssueVolumeTicket => write::volume_tickets::issue(app, request).await,
         Route::RedeemVolumeTicket => write::volume_tickets::redeem(app, request).await,
         Route::ApplyTransaction => transaction::call(app, request).await,
@@ -444,9 +447,10 @@ impl Reader<'_> {
         let consistency = request.consistency()?;
         let view = app.view(request, consistency).await?;
         let offers = if has_offers { Offers::fetch(&app.handle).await } else { Offers::default() };
-        let applied = view.applied;
+        let (applied, is_restore_open) = (view.applied, view.state.is_restore_open());
         let mut response = render(&Arc::new(app.owned_context(request, view, offers)))?;
         staleness::add_headers(&app.handle, consistency, applied, &mut response);
+        staleness::mark_restore(is_restore_open, &mut response);
         Ok(response)
     }
 }

@@ -44,7 +44,13 @@ impl VolumeSelector {
         find_preferring(client, self.name(), agent, role, is_trashed).await
     }
 
-    fn name(&self) -> &str {
+    /// Returns the role and the agent, as far as flags give them.
+    pub(in crate::cli) fn scope(&self) -> (Option<&str>, Option<&str>) {
+        (self.role.as_deref(), self.agent.as_deref())
+    }
+
+    /// Returns the name as it was typed.
+    pub(in crate::cli) fn name(&self) -> &str {
         self.volume.as_deref().or(self.id.as_deref()).unwrap_or_default()
     }
 }

@@ -1,8 +1,12 @@
 //! The pages of a reservation and of a volume.
 
-use schema::{Label, MoveState, ReservationType, Volume, VolumeRow, WithAbsence, routes};
+use schema::{
+    Label, MoveState, ReservationType, Volume, VolumeCopy, VolumeRecord, VolumeRow, WithAbsence,
+    routes,
+};
 
 use super::agents::{absence, why_pending};
+use super::list::List;
 use super::lists::{OPERATIONS, TASKS, VOLUMES};
 use crate::actions::Action;
 use crate::api::Error;
@@ -10,7 +14,24 @@ use crate::context::Context;
 use crate::url;
 use crate::view::cell::{self, field};
 use crate::view::format::{self, Text as _};
-use crate::view::{Body, Notice, Page};
+use crate::view::{Body, Notice, Page, Section};
+
+/// Each row is a copy, with the address of its page.
+static COPIES: List<(VolumeCopy, String)> = List {
+    columns: &[
+        ("Agent", "", |(it, page)| cell::link(&it.hostname, page).note(cell::suffix(&it.agent_id))),
+        ("State", "", |(it, _)| {
+            cell::state(it.state.as_str()).note(match it {
+                VolumeCopy { unavailable: true, .. } => "Its directory is unavailable",
+                VolumeCopy { awaits_import: true, .. } => "Awaits an import",
+                _ => "",
+            })
+        }),
+        ("Replaced", "", |(it, _)| cell::time(it.replaced_at)),
+    ],
+    empty: ("No agent has a copy", ""),
+    ..List::BLANK
+};
 
 fn service_name(labels: &[Label]) -> Option<&str> {
     labels.iter().find(|label| label.key == "holdfast.service")?.value.as_deref()
@@ -63,17 +84,30 @@ pub(super) async fn volume(
 ) -> Result<Page, Error> {
     let key = [("id", id), ("agent_id", agent), ("role", &role)];
     let users = [("volumes", id), key[1], key[2]];
-    let (entry, summary, tasks, operations) = futures::try_join!(
-        cx.volume(&key),
-        cx.find::<WithAbsence<VolumeRow>>(&key),
-        TASKS.related(cx, &users),
-        OPERATIONS.related(cx, &users),
-    )?;
+    let listed = async {
+        futures::try_join!(
+            cx.volume(&key),
+            cx.find::<WithAbsence<VolumeRow>>(&key),
+            TASKS.related(cx, &users),
+            OPERATIONS.related(cx, &users),
+        )
+    };
+    // A leader of an earlier release has no records.
+    let record = cx.api.optional::<VolumeRecord>(routes::get_volume_record().query(key).into());
+    let (listed, record) = futures::join!(listed, record);
+    let record = record.ok();
+    let (entry, summary, tasks, operations) = match (listed, &record) {
+        (Err(error), Some(record)) if error.status == 404 && record.loss.is_some() => {
+            return Ok(lost_volume(record));
+        }
+        (listed, _) => listed?,
+    };
     let mut page = Page::detail("Volumes", id, &summary.state);
     if !entry.confirmed {
         page.sections.push(why_pending(cx, &entry.agent_id).await?);
     }
     let mut notices = notices(cx, &entry).await;
+    notices.extend(record.as_ref().and_then(loss));
     notices.extend(summary.absence.as_ref().filter(|_| entry.confirmed).map(absence));
     if !notices.is_empty() {
         page = page.section("", Body::Notices(notices));
@@ -110,9 +144,36 @@ pub(super) async fn volume(
         ("Size enforcement", field(&entry.usage.enforcement)),
         ("Shared", field(&entry.shared)),
         ("Creator", field(&entry.creator)),
+        ("Uid", field(&record.as_ref().and_then(|it| it.uid.clone())).class("mono")),
+        ("Last noted backup", cell::time(record.as_ref().and_then(|it| it.saved_at))),
     ];
     let page = page.section("", Body::Tiles(tiles)).section("", Body::facts(facts));
-    Ok(page.with(tasks).with(operations))
+    Ok(page.with(record.as_ref().map(copies)).with(tasks).with(operations))
+}
+
+fn lost_volume(record: &VolumeRecord) -> Page {
+    let facts = vec![
+        ("Role", cell::role(&record.role)),
+        ("Uid", field(&record.uid).class("mono")),
+        ("Last noted backup", cell::time(record.saved_at)),
+    ];
+    Page::detail("Volumes", &record.id, "lost")
+        .section("", Body::Notices(loss(record).into_iter().collect()))
+        .section("", Body::facts(facts))
+        .with(copies(record))
+}
+
+fn loss(record: &VolumeRecord) -> Option<Notice> {
+    let loss = record.loss.as_ref()?;
+    let (agent, time) = (cell::suffix(&loss.agent_id), format::utc(loss.time));
+    let notice = Notice::new("bad", "This volume has lost its current copy");
+    Some(notice.line(format!("It was on agent {agent} until {time}. Run “holdfast doctor”.")))
+}
+
+fn copies(record: &VolumeRecord) -> Section {
+    let page = |it: &VolumeCopy| url::page(&["volumes", &it.agent_id, &record.role, &record.id]);
+    let rows = Vec::from_iter(record.copies.iter().map(|it| (it.clone(), page(it))));
+    Section::new("Copies", COPIES.plain(&rows))
 }
 
 /// Returns whether an instance uses the volume. One that a service has only kept can be resized.

@@ -104,15 +104,14 @@ pub(crate) fn state(name: &str) -> Cell {
     let name = format::words(name);
     let class = match name.as_str() {
         "active" | "ready" | "running" | "finished" | "connected" | "accepted" | "leader"
-        | "fit" | "passed" => "badge good",
+        | "fit" | "passed" | "current" => "badge good",
         "failed" | "error" | "lost" | "dropped" | "unreachable" | "unavailable" | "refused"
         | "inconsistent" | "halted" | "degraded" | "down" | "backoff" | "unfit" => "badge bad",
         "pending" | "disconnected" | "draining" | "trash" | "waiting" | "candidate" | "killing"
-        | "deleting" | "superseded" | "skipped" | "overdue" | "unplanned" | "absent" => {
-            "badge warn"
-        }
+        | "deleting" | "superseded" | "skipped" | "overdue" | "unplanned" | "absent"
+        | "trashed" | "in doubt" => "badge warn",
         "protected" | "moving" | "incoming" | "deploying" | "updating" | "staging" | "starting"
-        | "copying" => "badge info",
+        | "copying" | "filling" => "badge info",
         _ => "badge",
     };
     text(name).class(class)

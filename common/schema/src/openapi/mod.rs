@@ -42,6 +42,10 @@ pub fn document() -> Value {
     tags.dedup();
     schemas.entry("ErrorBody".to_owned()).or_default()["properties"]["reason"] = reason();
     add_absence(&mut schemas);
+    schemas.entry("Volume".to_owned()).or_default()["properties"]["uid"] = json!({
+        "type": "string",
+        "description": "16 hex digits that all its copies share. Absent below feature level 18.",
+    });
     schemas.entry("Agent".to_owned()).or_default()["properties"]["attributes"] = json!({
         "type": "object",
         "description": "Its attributes, with the values as text.",

@@ -21,7 +21,7 @@ const ERRORS: [(u16, &str, &str); 17] = [
     (406, "NotAcceptable", "`Accept` allows no supported media type."),
     (409, "Conflict", "The call conflicts with the state of the cluster."),
     (410, "CursorExpired", "The cursor is too old, or from before a restore."),
-    (412, "VersionMismatch", "The agent has another `resource_version`."),
+    (412, "VersionMismatch", "A precondition in the headers does not hold."),
     (413, "TooLarge", "The request exceeds a limit."),
     (415, "UnsupportedMediaType", "The `Content-Type` is not supported."),
     (422, "KeyReused", "The idempotency key was used for a different call."),
@@ -224,6 +224,16 @@ impl Builder {
         let version = json!({"type": "string", "pattern": r#"^(\*|[0-9]+|"[0-9]+")$"#});
         let text = "The `resource_version` that the agent must have.";
         self.parameter("header", "If-Match", version, text).errors(&[412])
+    }
+
+    pub(crate) fn may_only_create(self) -> Self {
+        let text = "With `*`, fails with 412 if any item exists.";
+        self.parameter("header", "If-None-Match", json!({"type": "string"}), text).errors(&[412])
+    }
+
+    /// Marks a read whose result may lack what is newer than the masters' backup.
+    pub(crate) fn marks_restore(self) -> Self {
+        self.header(200, "Holdfast-Restore", "`open` while restored masters may lack newer items.")
     }
 
     /// Marks a call that can wait for its agents.

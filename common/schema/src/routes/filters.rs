@@ -56,6 +56,7 @@ pub const VOLUMES: &[&str] = &[
     "enforcement",
     "reservation_id",
     "volume",
+    "uid",
     LABEL,
     ONLY_COPY,
 ];

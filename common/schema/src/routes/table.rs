@@ -221,10 +221,28 @@ routes! {
     "inventory" {
         /// List reservations
         ListReservations: GET "/api/v1/reservations", ReadOnly, LeaderOrStale,
-            list_reservations() -> Vec<Reservation>.paged(filters::RESERVATIONS);
+            list_reservations() -> Vec<Reservation>.paged(filters::RESERVATIONS).marks_restore();
         /// List volumes
         ListVolumes: GET "/api/v1/volumes", ReadOnly, LeaderOrStale,
-            list_volumes() -> Vec<Volume>.paged(filters::VOLUMES);
+            list_volumes() -> Vec<Volume>.paged(filters::VOLUMES).marks_restore();
+        /// Read one volume with its copies, or a lost one
+        GetVolumeRecord: GET "/api/v1/volumes/record", ReadOnly, LeaderOrStale,
+            get_volume_record() -> VolumeRecord
+            .describe("Give `uid` or `id`. If several volumes match, the status is 409.")
+            .errors(&[404, 409])
+            .marks_restore()
+            .query::<String>("uid", "The volume's uid.")
+            .query::<String>("id", "The volume's persistence id.")
+            .query::<String>("role", "The volume's role.")
+            .query::<String>("agent_id", "An agent that has a copy, or had the lost one.")
+            .query::<bool>("lost", "With `true`, only a volume whose loss is recorded.");
+        /// Confirm the loss of a volume's data
+        ForgetVolume: POST "/api/v1/volumes/forget", ReadWrite, Leader,
+            forget_volume(body: ForgetVolume) -> Empty | DryRun
+            .describe("If no loss is recorded for the uid, the call succeeds and changes nothing.");
+        /// Note that a volume was backed up
+        NoteVolumeBackup: POST "/api/v1/volumes/note-backup", ReadWrite, Leader,
+            note_volume_backup(body: NoteVolumeBackup) -> Empty | DryRun.errors(&[404]);
         /// Authorize and audit an export or import
         IssueVolumeTicket: POST "/api/v1/volume-tickets", ReadWrite, Leader,
             issue_volume_ticket() -> VolumeTicket
@@ -244,11 +262,14 @@ routes! {
             apply_state(body: DesiredState) -> ApplyResult | ApplyResult
             .describe("The body may also be YAML. A dry run fails as the real call would.")
             .query::<bool>("allow_data_loss", "Confirms a smaller volume, or a removal.")
+            .may_only_create()
             .waits();
         /// Export volumes and reservations as a desired state
         ExportState: GET "/api/v1/apply", ReadOnly, LeaderOrStale,
             export_state() -> DesiredState
-            .query::<String>("role", "Only the items of this role.");
+            .marks_restore()
+            .query::<String>("role", "Only the items of this role.")
+            .query::<String>("id", "Only the volumes with this id, with their reservations.");
         /// Change reservations and volumes
         ApplyTransaction: POST "/api/v1/transaction", ReadWrite, Leader,
             apply_transaction(body: TransactionRequest) -> TransactionResponse | DryRun

@@ -13,6 +13,7 @@ use crate::state::command::{Change, CommandKind, Effect};
 use crate::state::operations::OperationState;
 use crate::state::reservations::ownership::leases::LeaseWarning;
 use crate::state::reservations::safeguards::SafeguardChange;
+use crate::state::reservations::volumes::{CopyChange, Loss};
 use crate::state::values::Choice;
 use crate::state::{Agent, Framework, State, Task};
 
@@ -49,6 +50,12 @@ pub enum Event {
     LeaseExpiring(Box<LeaseWarning>),
     /// Volumes were protected, unprotected, trashed or restored.
     SafeguardChanged(Box<SafeguardChange>),
+    /// A copy of a volume has another state, or is destroyed.
+    CopyChanged(Box<CopyChange>),
+    /// A volume has lost its current copy.
+    LossRecorded(Arc<Loss>),
+    /// A loss was confirmed, or a copy of the volume is current again.
+    LossCleared(Arc<Loss>),
 }
 
 /// The cause of an agent's removal.
@@ -87,7 +94,10 @@ impl Event {
             | Self::ResourceLost(..)
             | Self::ResourceAdopted(..)
             | Self::LeaseExpiring(_)
-            | Self::SafeguardChanged(_) => 4,
+            | Self::SafeguardChanged(_)
+            | Self::CopyChanged(_)
+            | Self::LossRecorded(_)
+            | Self::LossCleared(_) => 4,
             Self::AgentRemoved(..)
             | Self::OperationUpdated(..)
             | Self::ResourcesConverted(..)
@@ -218,6 +228,9 @@ fn push_change_events(state: &State, change: &Change, events: &mut Vec<Event>) {
         Change::SafeguardChanged(safeguard) => {
             events.push(Event::SafeguardChanged(safeguard.clone()))
         }
+        Change::CopyChanged(copy) => events.push(Event::CopyChanged(copy.clone())),
+        Change::LossRecorded(loss) => events.push(Event::LossRecorded(Arc::clone(loss))),
+        Change::LossCleared(loss) => events.push(Event::LossCleared(Arc::clone(loss))),
         Change::LeaseExpiring(warning) => events.push(Event::LeaseExpiring(warning.clone())),
         Change::QuotaUpdated(roles) | Change::QuotaSet(roles) => {
             let quotas = roles.iter().map(|role| (role.clone(), state.quota(role).cloned()));
@@ -239,9 +252,6 @@ fn push_change_events(state: &State, change: &Change, events: &mut Vec<Event>) {
         | Change::PurgeAgentFinished(..)
         | Change::PurgeCancelled(_)
         | Change::GuardUpdated(_)
-        | Change::CopyChanged(_)
-        | Change::LossRecorded(_)
-        | Change::LossCleared(_)
         | Change::AlarmRaised(_) => {}
     }
 }

@@ -6,9 +6,11 @@
 //!
 //! - `cursor.rs`: positions in the history, with the fingerprint of their entry
 //! - `event.rs`: derives the events from effects
+//! - `uids.rs`: the uids of the volumes in an event
 
 mod cursor;
 mod event;
+mod uids;
 
 use std::collections::VecDeque;
 
@@ -19,6 +21,7 @@ use thiserror::Error;
 use self::cursor::Fingerprint;
 pub use self::cursor::{EventCursor, InvalidCursor};
 pub use self::event::{Event, Outcome, Removal};
+pub use self::uids::Uids;
 use crate::state::command::CommandKind;
 use crate::state::{Effect, Moment, State};
 
@@ -37,6 +40,8 @@ pub struct Record {
     /// Wall time of the event's entry, for display.
     pub at: Timestamp,
     pub event: Event,
+    /// The uids that its volumes had at that time.
+    pub uids: Uids,
 }
 
 /// The events after a cursor are not retained on this master.
@@ -96,8 +101,10 @@ impl History {
 
     /// Records the events of one command. `state` is the state after the command.
     pub fn record(&mut self, state: &State, now: Moment, kind: &CommandKind, effects: &[Effect]) {
+        let lookup = uids::Lookup::new(state, effects);
         for event in event::from_command(state, kind, effects) {
-            self.push(now, event);
+            let uids = lookup.of(&event);
+            self.push(now, event, uids);
         }
     }
 
@@ -151,12 +158,12 @@ impl History {
         }
     }
 
-    fn push(&mut self, now: Moment, event: Event) {
+    fn push(&mut self, now: Moment, event: Event, uids: Uids) {
         let last = self.records.back().filter(|last| last.cursor.index == now.index);
         let number = last.map_or(1, |last| last.cursor.number + 1);
         self.weight += event.weight();
         let cursor = EventCursor { index: now.index, number, fingerprint: None };
-        self.records.push_back(Record { cursor, at: now.wall, event });
+        self.records.push_back(Record { cursor, at: now.wall, event, uids });
         while self.weight > WEIGHT_MAX {
             let Some(oldest) = self.records.pop_front() else { return };
             self.weight -= oldest.event.weight();

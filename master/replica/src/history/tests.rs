@@ -40,7 +40,7 @@ fn cursors_round_trip_through_text() {
 fn events_are_numbered_by_entry() {
     let mut history = History::default();
     for index in [3, 3, 5] {
-        history.push(moment(index), removed());
+        history.push(moment(index), removed(), Uids::default());
     }
     assert_eq!(cursors(&history, "0").unwrap(), ["3-1", "3-2", "5-1"]);
     assert_eq!(cursors(&history, "3-1").unwrap(), ["3-2", "5-1"]);
@@ -53,7 +53,7 @@ fn oldest_events_are_dropped_and_their_cursors_expire() {
     let mut history = History::default();
     let kept = u64::try_from(WEIGHT_MAX).unwrap();
     for index in 1..=kept + 2 {
-        history.push(moment(index), removed());
+        history.push(moment(index), removed(), Uids::default());
     }
     assert_eq!(history.records.len(), WEIGHT_MAX);
     assert_eq!(cursors(&history, "1").unwrap_err(), CursorExpired);

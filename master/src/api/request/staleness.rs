@@ -1,6 +1,7 @@
 //! The headers of a stale read. `Holdfast-Applied-Index` is the last entry in the state that was
 //! read. `Holdfast-Age-Ms` is the time since this master last knew it was up to date, and is absent
-//! if it has seen no leader since it started.
+//! if it has seen no leader since it started. `Holdfast-Restore` marks any read of restored masters
+//! that may lack what is newer than their backup.
 
 use axum::response::Response;
 use http::{HeaderName, HeaderValue};
@@ -10,6 +11,7 @@ use crate::leader::{Consistency, Handle};
 
 const APPLIED_INDEX: HeaderName = HeaderName::from_static("holdfast-applied-index");
 const AGE_MS: HeaderName = HeaderName::from_static("holdfast-age-ms");
+const RESTORE: HeaderName = HeaderName::from_static("holdfast-restore");
 
 /// Adds the headers to a stale response. A linearizable one gets none.
 pub(crate) fn add_headers(
@@ -26,5 +28,12 @@ pub(crate) fn add_headers(
     if let Some(age) = handle.status().staleness {
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         headers.insert(AGE_MS, HeaderValue::from(age));
+    }
+}
+
+/// Adds the header of an open restore.
+pub(crate) fn mark_restore(is_open: bool, response: &mut Response) {
+    if is_open {
+        response.headers_mut().insert(RESTORE, HeaderValue::from_static("open"));
     }
 }

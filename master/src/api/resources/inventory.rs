@@ -12,7 +12,9 @@ use resources::set::Resources;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 use schema::filters::{self, ONLY_COPY};
-use schema::{AgentState, DiskType, Label, Reservation, ReservationType, Volume, WithAbsence};
+use schema::{
+    AgentState, DiskType, Label, Reservation, ReservationType, Volume, WithAbsence, WithUid,
+};
 use serde::Serialize;
 
 use super::agents::may_be_absent;
@@ -81,7 +83,7 @@ impl Entry for Reservation {
     }
 }
 
-impl Entry for WithAbsence<Volume> {
+impl Entry for WithUid<WithAbsence<Volume>> {
     fn role(&self) -> &str {
         &self.role
     }
@@ -136,13 +138,13 @@ async fn list<E: Entry>(
         }
         _ => None,
     };
-    let (applied, mut response) = match read {
+    let (applied, is_restore_open, mut response) = match read {
         Some(read) if !may_be_absent(&read) => {
             let agent = read.agent.as_deref();
             let entries = |agent| entries(&filter.viewer, agent, read.now, None);
             let found = agent.map(|agent| filter.apply(agent, entries(agent)));
             let found = found.into_iter().flatten();
-            (read.applied, filter.selection.respond(request, found)?)
+            (read.applied, read.is_restore_open, filter.selection.respond(request, found)?)
         }
         _ => {
             let view = app.view(request, consistency).await?;
@@ -152,10 +154,11 @@ async fn list<E: Entry>(
             let agents = all.chain(id.as_ref().and_then(|id| view.state.agent(id)));
             let entries = |agent| entries(&filter.viewer, agent, view.now, Some(&view));
             let found = agents.flat_map(|agent| filter.apply(agent, entries(agent)));
-            (view.applied, filter.selection.respond(request, found)?)
+            (view.applied, view.state.is_restore_open(), filter.selection.respond(request, found)?)
         }
     };
     staleness::add_headers(&app.handle, consistency, applied, &mut response);
+    staleness::mark_restore(is_restore_open, &mut response);
     Ok(response)
 }
 
@@ -205,7 +208,7 @@ pub(crate) async fn volumes(
                    agent: &Agent,
                    now,
                    view: Option<&View>|
-     -> Vec<WithAbsence<Volume>> {
+     -> Vec<WithUid<WithAbsence<Volume>>> {
         let mut volumes: Vec<_> = agent.total.volumes().filter(|it| viewer.can_view(it)).collect();
         if let Some((view, is_wanted)) = view.zip(only_copy) {
             let names: BTreeSet<_> =
@@ -214,8 +217,11 @@ pub(crate) async fn volumes(
         }
         let report = app.handle.usage(&agent.id);
         let absence = view.and_then(|view| absences::render(view, agent));
-        let volumes = volumes.into_iter().filter_map(|it| volume(agent, it, report.as_ref(), now));
-        volumes.map(|it| WithAbsence::new(it, absence.clone())).collect()
+        let entry = |it| {
+            let base = WithAbsence::new(volume(agent, it, report.as_ref(), now)?, absence.clone());
+            Some(WithUid::new(base, agent.uid_of(it).map(|uid| uid.to_string())))
+        };
+        volumes.into_iter().filter_map(entry).collect()
     };
     list(app, request, consistency, filters::VOLUMES, entries).await
 }

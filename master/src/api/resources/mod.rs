@@ -3,6 +3,7 @@
 //!
 //! - `agents.rs`: agents with their sequence numbers
 //! - `inventory.rs`: reservations and volumes
+//! - `volume_records.rs`: one volume's copies, its loss and its last backup
 //! - `operations.rs`, `transaction.rs`: operation status and atomic transactions
 //! - `desired/`: the desired state of volumes and reservations
 //! - `explain/`: why a reservation, volume or offer is not possible
@@ -21,3 +22,4 @@ pub(super) mod reconcile;
 pub(super) mod safeguard;
 pub(super) mod tasks;
 pub(super) mod transaction;
+pub(super) mod volume_records;

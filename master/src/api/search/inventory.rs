@@ -120,12 +120,13 @@ impl VolumeRow<'_> {
 
 impl Row for VolumeRow<'_> {
     const SEARCHED: &'static str = "id role hostname agent_id labels state";
-    const OTHERS: &'static str = "reservation_id framework_id size used_percent absence";
+    const OTHERS: &'static str = "reservation_id framework_id size used_percent absence uid";
 
     fn get(&self, name: &str) -> Field<'_> {
         let Self { agent, volume, .. } = *self;
         match name {
             "id" => Field::optional(volume.volume_id().map(|id| id.as_str())),
+            "uid" => agent.uid_of(volume).map_or(Field::Null, |it| Field::text(it.to_string())),
             "state" => Field::text(self.state()),
             "framework_id" => Field::optional(agent.owner(volume).map(|id| id.as_str())),
             "size" => Field::Number(volume.value.as_scalar().unwrap_or_default().to_f64()),

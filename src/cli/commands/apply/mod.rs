@@ -106,8 +106,13 @@ pub(crate) async fn run(
 async fn export(client: &mut Client, output: Output, role: Option<&str>) -> Result<(), Failure> {
     // The keys of a newer master belong in the file too.
     let call = routes::export_state().query(role.map(|it| ("role", it))).returning::<Value>();
-    let file = client.get(call).await?.value;
-    print_data(if output.is_data() { output } else { Output::Yaml }, &file)
+    let file = client.get(call).await?;
+    if file.response.header("holdfast-restore").is_some() {
+        let text = "the masters were restored, so the file lacks what is newer than their backup; \
+                    see: holdfast restore status";
+        print_warnings(&[text.to_owned()]);
+    }
+    print_data(if output.is_data() { output } else { Output::Yaml }, &file.value)
 }
 
 /// Reads the files. Asks for the caller's role only if they lack nothing else.

@@ -85,6 +85,14 @@ fn describe(event: Event) -> Option<(String, String)> {
             let change = it.change().as_str_name();
             (it.agent_id.value, format!("{change} {}", join(signed("", it.volumes)?, " ")))
         }
+        Type::VolumeCopyUpdated => {
+            let it = event.volume_copy_updated?;
+            (it.agent_id.value, format!("{} {}", it.state, signed("", vec![it.volume])?.concat()))
+        }
+        Type::VolumeLossRecorded | Type::VolumeLossCleared => {
+            let it = event.volume_loss_recorded.or(event.volume_loss_cleared)?;
+            (it.agent_id.value, format!("{} {}", it.cause, signed("", vec![it.volume])?.concat()))
+        }
         Type::ReservationExpiring => {
             let it = event.reservation_expiring?;
             let remaining = Duration::from_nanos(it.expires_in.nanoseconds.try_into().ok()?);

@@ -3,12 +3,14 @@
 //! - `backup.rs`: `volume export` and `volume import`
 //! - `compression.rs`: compresses and decompresses their archives
 //! - `create.rs`: `volume create`
+//! - `record.rs`: `volume inspect`, `volume forget` and `volume note-backup`
 //! - `safeguard.rs`: protection and the trash
 
 pub(super) mod backup;
 mod compression;
 mod create;
 pub(crate) mod moves;
+mod record;
 mod safeguard;
 
 use std::sync::Arc;
@@ -20,13 +22,13 @@ use resources::resource::Resource;
 use resources::resource::value::Value as Amount;
 use schema::{
     AgentState, Operation, SafeguardChange, TransactionRequest, Volume, VolumeUsage, WithAbsence,
-    routes,
+    WithUid, routes,
 };
 
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::commands::quota;
-use crate::cli::listing::{ListFlags, Listing};
+use crate::cli::listing::ListFlags;
 use crate::cli::mutation::{IfVersion, Mutation, duration};
 use crate::cli::output::{Output, cell, human, row};
 use crate::cli::resolve::agent::describe_absence;
@@ -52,8 +54,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         view: ListFlags,
     },
-    /// Show one volume
-    #[command(after_help = "Example: holdfast volume inspect v1")]
+    /// Show one volume and its copies
+    #[command(
+        after_help = "A volume can also be named by its uid, or as ROLE/ID. Only these forms \
+                            show a lost volume.\n\nExample: holdfast volume inspect v1"
+    )]
     Inspect(VolumeSelector),
     /// Create a volume from disk that is reserved for its role
     #[command(after_help = "Example: holdfast volume create v1 --agent S0 --role ads --size 512 \
@@ -65,6 +70,12 @@ pub(crate) enum Command {
     /// Restore a volume that was destroyed with --grace, before the grace period ends
     #[command(after_help = "Example: holdfast volume restore v1")]
     Restore(SafeguardArgs),
+    /// Confirm that a lost volume's data is gone, so that its name may start empty
+    #[command(after_help = "Example: holdfast volume forget ads/v1")]
+    Forget(record::Forget),
+    /// Note that a volume has just been backed up, so that `doctor` can advise that backup
+    #[command(after_help = "Example: holdfast volume note-backup S0/ads/v1 --uid 5c1e09af3f7e4ab5")]
+    NoteBackup(record::NoteBackup),
     /// Write a volume's data as a tar archive
     #[command(after_help = "Example: holdfast volume export v1 -f v1.tar --freeze")]
     Export(backup::Export),
@@ -155,12 +166,9 @@ pub(crate) async fn run(
             let list = fields.filter(client, routes::list_volumes(), &labels).await?;
             view.show_list(client, output, list.returning(), COLUMNS, cells).await
         }
-        Command::Inspect(which) => {
-            let volume = which.find(client).await?;
-            let absence = serde_json::from_value(volume.json["absence"].clone()).ok();
-            let row = cells(&WithAbsence::new(volume.value, absence));
-            Listing::new(COLUMNS, [row], volume.json).print_fields(output, &[])
-        }
+        Command::Inspect(which) => record::inspect(client, output, &which).await,
+        Command::Forget(forget) => forget.run(client, output).await,
+        Command::NoteBackup(note) => note.run(client, output).await,
         Command::Create(create) => create.run(client, output, principal).await,
         Command::Export(export) => export.run(client, output).await,
         Command::Import(import) => import.run(client, output).await,
@@ -282,7 +290,7 @@ fn check_fits(volume: &Volume, subtract: f64) -> Result<(), Failure> {
 }
 
 const COLUMNS: &str = "ID, ROLE, AGENT, MiB, USED, USE%, PATH, STATE, ABSENCE | \
-                       INODES, ENFORCEMENT, CREATOR, DISK, LABELS";
+                       INODES, ENFORCEMENT, CREATOR, DISK, LABELS, UID";
 
 /// Formats the used MiB and the percentage of a listed volume. Both are empty if unknown, and a
 /// lower bound ends in `+`.
@@ -293,11 +301,11 @@ pub(super) fn usage_cells(usage: &VolumeUsage) -> [String; 2] {
     [used, percent].map(Option::unwrap_or_default)
 }
 
-fn cells(volume: &WithAbsence<Volume>) -> Vec<String> {
+fn cells(volume: &WithUid<WithAbsence<Volume>>) -> Vec<String> {
     let source = volume.resource.disk.as_ref().and_then(|disk| disk.source.as_ref());
     let root = source.and_then(|it| it.path.as_ref().or(it.mount.as_ref())?.root.as_ref());
     let [used, percent] = usage_cells(&volume.usage);
-    let state = match &volume.base {
+    let state = match &volume.base.base {
         Volume { unavailable: true, .. } => "unavailable",
         Volume { restorable_for: Some(_), .. } => "trash",
         Volume { superseded: true, .. } => "superseded",
@@ -323,7 +331,8 @@ fn cells(volume: &WithAbsence<Volume>) -> Vec<String> {
         cell(&volume.usage.enforcement),
         cell(&volume.creator),
         format!("{} {}", volume.disk_type, cell(&root)).trim_end(),
-        resource::listed_labels(&volume.labels)
+        resource::listed_labels(&volume.labels),
+        cell(&volume.uid)
     ]
 }
 
@@ -341,9 +350,11 @@ mod tests {
             "container_path": "data", "creator": null, "disk_type": "PATH", "unavailable": false,
             "confirmed": false, "labels": [{"key": "env", "value": "prod"}, {"key": "team"}],
             "volume": "", "hostname": "", "agent_state": "registered", "reservation_id": "",
+            "uid": "00000000000000a1",
             "shared": false, "protected": false, "resource": {"name": "disk", "type": "SCALAR",
                 "disk": {"source": {"type": "PATH", "path": {"root": "/ssd"}}}}});
-        let expected = "v1|ads|c-S0|512|100|19%|data|pending||7|none||PATH /ssd|env=prod team";
+        let expected = "v1|ads|c-S0|512|100|19%|data|pending||7|none||PATH /ssd|env=prod team|\
+                        00000000000000a1";
         assert_eq!(cells(&parsed(volume)).join("|"), expected);
     }
 }

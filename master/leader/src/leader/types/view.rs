@@ -120,6 +120,8 @@ pub struct AgentView {
     pub is_connected: bool,
     /// Whether that session has left a ping unanswered.
     pub is_silent: bool,
+    /// Whether the masters were restored, and the agent may have changed since their backup.
+    pub is_restore_open: bool,
     /// Cluster time of the read. On a follower, the time of the last applied entry.
     pub now: Timestamp,
 }

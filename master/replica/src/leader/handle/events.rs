@@ -102,6 +102,9 @@ fn operation(state: &State, event: &Event) -> Option<Arc<OperationRecord>> {
         | Event::ResourceAdopted(..)
         | Event::LeaseExpiring(_)
         | Event::SafeguardChanged(_)
+        | Event::CopyChanged(_)
+        | Event::LossRecorded(_)
+        | Event::LossCleared(_)
         | Event::QuotaUpdated(..) => None,
     }
 }

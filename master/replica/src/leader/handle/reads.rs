@@ -64,14 +64,15 @@ impl Handle {
         consistency: Consistency,
     ) -> Result<AgentView, ReadFailure> {
         self.catch_up(consistency).await?;
-        let (applied, agent, clock) = self.shared.node.read_at(|applied, replica| {
-            let state = replica.state();
-            (applied, state.shared_agent(agent_id), state.clock())
-        });
+        let (applied, agent, clock, is_restore_open) =
+            self.shared.node.read_at(|applied, replica| {
+                let state = replica.state();
+                (applied, state.shared_agent(agent_id), state.clock(), state.is_restore_open())
+            });
         let is_connected = self.shared.sessions.borrow().live.contains_key(agent_id);
         let is_silent = self.shared.sessions.borrow().contacts.unanswered.contains_key(agent_id);
         let now = self.shared.clock.now().unwrap_or(clock);
-        Ok(AgentView { agent, applied, is_connected, is_silent, now })
+        Ok(AgentView { agent, applied, is_connected, is_silent, is_restore_open, now })
     }
 
     /// Returns the last report of an agent's volume usage. A follower has none.

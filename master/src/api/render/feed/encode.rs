@@ -9,7 +9,7 @@ use proto::mesos::v1::master::call::{SafeguardVolumes, safeguard_volumes::Change
 use proto::mesos::v1::master::event::{
     AgentAdded, AgentRemoved, AgentUpdated, FrameworkAdded, FrameworkRemoved, FrameworkUpdated,
     OperationUpdated, QuotaUpdated, ReservationExpiring, ResourcesUpdated, Subscribed, TaskAdded,
-    TaskUpdated, Type,
+    TaskUpdated, Type, VolumeCopyUpdated, VolumeLoss, VolumeUid,
 };
 use resources::format::wire::Format;
 use resources::operation::Operation;
@@ -28,6 +28,7 @@ use crate::state::Task;
 use crate::state::operations::{OperationRecord, OperationState};
 use crate::state::reservations::ownership::leases::LeaseWarning;
 use crate::state::reservations::safeguards::{SafeguardAction, SafeguardChange};
+use crate::state::reservations::volumes::{CopyChange, CopyState, Loss, LossCause};
 
 /// The heartbeat interval announced to clients.
 pub(crate) const HEARTBEAT_SECONDS: u8 = 15;
@@ -70,6 +71,11 @@ pub(crate) fn event(
         (message, EventSet::Mesos) => message,
         (message, EventSet::Full) => Some(Message {
             time: Some(v1_messages::time(record.at)),
+            uids: Vec::from_iter(record.uids.iter().map(|((role, id), uid)| VolumeUid {
+                role: role.to_string(),
+                id: id.to_string(),
+                uid: uid.to_string(),
+            })),
             ..with_cursor(
                 message.or_else(|| extension_event(entry, viewer))?,
                 record.cursor,
@@ -131,6 +137,9 @@ fn mesos_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
         | Event::ResourceAdopted(..)
         | Event::LeaseExpiring(_)
         | Event::SafeguardChanged(_)
+        | Event::CopyChanged(_)
+        | Event::LossRecorded(_)
+        | Event::LossCleared(_)
         | Event::QuotaUpdated(..) => return None,
     })
 }
@@ -178,6 +187,23 @@ fn extension_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
             })
         }
         Event::SafeguardChanged(safeguard) => safeguarded(safeguard, viewer),
+        Event::CopyChanged(copy) => {
+            let volume_copy_updated = Some(VolumeCopyUpdated {
+                agent_id: v1_messages::agent_id(&copy.agent_id),
+                volume: visible_volume(&copy.volume, viewer)?,
+                state: copy_state(copy).to_owned(),
+                awaits_import: copy.awaits_import,
+            });
+            Some(Message { volume_copy_updated, ..event_of(Type::VolumeCopyUpdated) })
+        }
+        Event::LossRecorded(loss) => {
+            let volume_loss_recorded = Some(volume_loss(loss, viewer)?);
+            Some(Message { volume_loss_recorded, ..event_of(Type::VolumeLossRecorded) })
+        }
+        Event::LossCleared(loss) => {
+            let volume_loss_cleared = Some(volume_loss(loss, viewer)?);
+            Some(Message { volume_loss_cleared, ..event_of(Type::VolumeLossCleared) })
+        }
         Event::LeaseExpiring(warning) => expiring(warning, viewer),
         Event::QuotaUpdated(role, quota) => {
             viewer.can_view_quota(role.as_str()).then_some(())?;
@@ -211,6 +237,32 @@ fn safeguarded(safeguard: &SafeguardChange, viewer: &Viewer<'_>) -> Option<Messa
         grace_period: grace.map(v1_messages::duration),
     });
     Some(Message { volumes_safeguarded, ..event_of(Type::VolumesSafeguarded) })
+}
+
+fn visible_volume(volume: &Resource, viewer: &Viewer<'_>) -> Option<v1::Resource> {
+    let visible = viewer.can_view(volume).then_some(volume);
+    convert::resource::list_to_wire(visible, Format::Endpoint).pop()
+}
+
+fn volume_loss(loss: &Loss, viewer: &Viewer<'_>) -> Option<VolumeLoss> {
+    Some(VolumeLoss {
+        agent_id: v1_messages::agent_id(&loss.agent_id),
+        volume: visible_volume(&loss.volume, viewer)?,
+        cause: loss_cause(loss.cause).to_owned(),
+    })
+}
+
+pub(super) fn copy_state(copy: &CopyChange) -> &'static str {
+    copy.state.map_or("destroyed", CopyState::name)
+}
+
+/// Returns the `cause` in events and in a volume's record.
+pub(crate) const fn loss_cause(cause: LossCause) -> &'static str {
+    match cause {
+        LossCause::AgentGone => "agent_gone",
+        LossCause::Destroyed => "destroyed",
+        LossCause::Forgotten => "forgotten",
+    }
 }
 
 fn expiring(warning: &LeaseWarning, viewer: &Viewer<'_>) -> Option<Message> {

@@ -43,6 +43,7 @@ fn describe(line: &mut Line, message: Message) {
     line.kind = message.r#type().as_str_name().into();
     line.cursor = message.place.unwrap_or_default();
     line.time = message.time.map(|it| seconds(it.nanoseconds));
+    line.uids = message.uids.into_iter().map(|it| ([it.role, it.id].join("/"), it.uid)).collect();
     let agent = message.agent_added.map(|it| it.agent);
     let framework = message.framework_added.map(|it| it.framework);
     if let Some(task) = message.task_added.map(|it| it.task) {
@@ -78,6 +79,13 @@ fn describe(line: &mut Line, message: Message) {
         line.operation = Some(safeguard.change().as_str_name().to_owned());
         line.agent_id = Some(safeguard.agent_id.value);
         line.expires_in = safeguard.grace_period.map(|it| seconds(it.nanoseconds));
+    } else if let Some(copy) = message.volume_copy_updated {
+        line.agent_id = Some(copy.agent_id.value);
+        line.state = Some(copy.state);
+        line.awaits_import = Some(copy.awaits_import);
+    } else if let Some(loss) = message.volume_loss_recorded.or(message.volume_loss_cleared) {
+        line.agent_id = Some(loss.agent_id.value);
+        line.cause = Some(loss.cause);
     } else if let Some(lease) = message.reservation_expiring {
         line.agent_id = Some(lease.agent_id.value);
         line.reservation_id = Some(lease.reservation_id);
@@ -102,6 +110,10 @@ fn add_resources(line: &mut Line, entry: &FeedEvent) {
         (Event::ResourceLost(_, lost), _) => add_change(line, slice::from_ref(&**lost), &[]),
         (Event::ResourceAdopted(_, new), _) => add_change(line, &[], slice::from_ref(&**new)),
         (Event::SafeguardChanged(safeguard), _) => add_names(line, &safeguard.volumes),
+        (Event::CopyChanged(copy), _) => add_names(line, [&copy.volume]),
+        (Event::LossRecorded(loss) | Event::LossCleared(loss), _) => {
+            add_names(line, [&loss.volume])
+        }
         _ => {}
     }
 }
@@ -123,5 +135,7 @@ fn add_names<'a>(line: &mut Line, resources: impl IntoIterator<Item = &'a Resour
         }
     }
     line.role = roles.first().filter(|_| roles.len() == 1).map(ToString::to_string);
+    let is_single = roles.len() == 1 && volumes.len() == 1;
+    line.uid = line.uids.values().next().filter(|_| is_single).cloned();
     line.volumes = volumes.into_iter().collect();
 }

@@ -63,6 +63,16 @@ fn summarize(entry: &FeedEvent) -> Option<EventSummary> {
         Event::SafeguardChanged(safeguard) => {
             ("VOLUMES_SAFEGUARDED", safeguard.agent_id.to_string(), safeguard.to_string())
         }
+        Event::CopyChanged(copy) => {
+            let detail = format!("{} {}", encode::copy_state(copy), copy.volume);
+            ("VOLUME_COPY_UPDATED", copy.agent_id.to_string(), detail)
+        }
+        Event::LossRecorded(loss) => {
+            ("VOLUME_LOSS_RECORDED", loss.agent_id.to_string(), loss.volume.to_string())
+        }
+        Event::LossCleared(loss) => {
+            ("VOLUME_LOSS_CLEARED", loss.agent_id.to_string(), loss.volume.to_string())
+        }
         Event::LeaseExpiring(warning) => {
             let detail = format!("in {:?} on {}", warning.left, warning.agent_id);
             ("RESERVATION_EXPIRING", warning.reservation_id().to_string(), detail)

@@ -48,7 +48,9 @@ impl ApiError {
         let text = |agent_id: &AgentId| agent_id.to_string();
         match self {
             Self::BadRequest { index, .. } => body.index = index.map(|index| index as u64),
-            Self::NotSettled { agent_id, .. } => body.agent_id = agent_id.as_ref().map(text),
+            Self::NotSettled { agent_id, .. } | Self::Refused { agent_id, .. } => {
+                body.agent_id = agent_id.as_ref().map(text);
+            }
             Self::AgentFailed { agent_id, .. } => body.agent_id = Some(text(agent_id)),
             Self::TooLarge { bytes_max } => {
                 body.available = Some(vec![format!("{bytes_max} bytes")])
@@ -71,7 +73,6 @@ impl ApiError {
             | Self::Revoked(_)
             | Self::Forbidden(_)
             | Self::NotFound(_)
-            | Self::Refused { .. }
             | Self::Gone(_)
             | Self::NotAdvised
             | Self::MethodNotAllowed { .. }

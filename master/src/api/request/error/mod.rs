@@ -60,6 +60,7 @@ pub(crate) enum ApiError {
         reason: ErrorReason,
         text: String,
         hint: &'static str,
+        agent_id: Option<AgentId>,
     },
     /// The requested data is no longer retained.
     Gone(String),
@@ -141,14 +142,24 @@ impl ApiError {
         Self::BadRequest { text: text.into(), index: None }
     }
 
+    /// Returns a refusal that concerns no agent.
+    pub(crate) const fn refused(
+        status: StatusCode,
+        reason: ErrorReason,
+        text: String,
+        hint: &'static str,
+    ) -> Self {
+        Self::Refused { status, reason, text, hint, agent_id: None }
+    }
+
     /// Returns a 404 with a more specific reason than `NOT_FOUND`.
     pub(crate) const fn missing(reason: ErrorReason, text: String) -> Self {
-        Self::Refused { status: StatusCode::NOT_FOUND, reason, text, hint: text::NOT_FOUND_HINT }
+        Self::refused(StatusCode::NOT_FOUND, reason, text, text::NOT_FOUND_HINT)
     }
 
     /// Returns a 409 that does not come from the state machine.
     pub(crate) const fn conflict(text: String, hint: &'static str) -> Self {
-        Self::Refused { status: StatusCode::CONFLICT, reason: ErrorReason::Conflict, text, hint }
+        Self::refused(StatusCode::CONFLICT, ErrorReason::Conflict, text, hint)
     }
 
     pub(crate) fn unknown_route(path: &str) -> Self {
@@ -162,6 +173,7 @@ impl ApiError {
             reason: ErrorReason::AgentNotFound,
             text: UNKNOWN_AGENT.to_owned(),
             hint: text::BAD_REQUEST_HINT,
+            agent_id: None,
         }
     }
 
@@ -373,6 +385,14 @@ impl From<ProposeFailure> for ApiError {
             ProposeFailure::Overloaded { retry_after } => {
                 Self::Overloaded { reason: "too many calls are waiting", retry_after }
             }
+            ProposeFailure::SourceSilent { ref agent_id } => Self::Refused {
+                status: StatusCode::CONFLICT,
+                reason: ErrorReason::Busy,
+                text: text::capitalize(&failure.to_string()),
+                hint: "Try again when the agent is back. If its machine is lost, run \
+                       `holdfast doctor` for the way back to the old copy",
+                agent_id: Some(agent_id.clone()),
+            },
             ProposeFailure::Unknown { operation_id } => Self::OutcomeUnknown { operation_id },
         }
     }

@@ -6,8 +6,10 @@
 //! caller's key, so a repeat of an interrupted call plans what is left.
 //!
 //! - `outcome.rs`: the result or error of a call
+//! - `reason.rs`: the reason and the agent of each refusal
 
 mod outcome;
+mod reason;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use std::time::Duration;
 use axum::response::Response;
 use futures::future;
 use http::StatusCode;
+use http::header::IF_NONE_MATCH;
 use resources::operation::Operation;
 use resources::types::id::{AgentId, OperationId};
 use resources::types::role::Role;
@@ -28,10 +31,10 @@ use self::outcome::Outcome;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::render::streamed_body::run_blocking;
-use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer::AuditMode;
 use crate::api::request::error::{ApiError, ErrorFormat, RejectionError, capitalize};
 use crate::api::request::options::{Options, RunMode, Wait};
+use crate::api::request::{ApiRequest, staleness};
 use crate::api::write::{admission, execute};
 use crate::auth::{Forbidden, Viewer};
 use crate::leader::{Consistency, Mutation, Request, View};
@@ -39,7 +42,7 @@ use crate::services::file;
 use crate::state::command::level;
 use crate::state::command::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::state::desired::{
-    Catalog, Context, FilePlan, Item, ItemName, ItemPlan, Obstacle, Plan, Refusal, Report,
+    Catalog, Context, FilePlan, Item, ItemChange, ItemName, ItemPlan, Plan, Refusal, Report,
 };
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::{self, Rejection};
@@ -64,6 +67,8 @@ struct Call<'a> {
     request: &'a ApiRequest,
     options: Options,
     allows_data_loss: bool,
+    /// Whether the request has `If-None-Match: *`.
+    only_creates: bool,
     items: Arc<Vec<Item>>,
     is_large: bool,
     digest: [u8; 32],
@@ -75,6 +80,7 @@ pub(crate) async fn export(app: &App, request: &ApiRequest) -> Result<Response, 
     let role = role.map_err(|error| ApiError::invalid("role", error))?;
     role.iter().try_for_each(|it| check_viewer(app, request, it))?;
     let view = app.view(request, request.consistency()?).await?;
+    let is_restore_open = view.state.is_restore_open();
     let (authorizer, principal) = (app.config.authorizer.clone(), request.principal.clone());
     let exported = run_blocking(move || {
         let viewer = Viewer::new(&authorizer, principal.as_ref());
@@ -82,7 +88,15 @@ pub(crate) async fn export(app: &App, request: &ApiRequest) -> Result<Response, 
             (role.is_none() || it.reservation_role() == role.as_ref()) && viewer.can_view(it)
         })
     });
-    respond::json(request, &exported.await)
+    let mut file = exported.await;
+    if let Some(id) = request.query()?.get("id") {
+        // A reservation stays whole, because its amounts depend on which volumes it lists.
+        file.volumes.retain(|it| it.id == *id);
+        file.reservations.retain(|it| it.volumes.iter().flatten().any(|volume| volume.id == *id));
+    }
+    let mut response = respond::json(request, &file)?;
+    staleness::mark_restore(is_restore_open, &mut response);
+    Ok(response)
 }
 
 /// Handles `POST`.
@@ -109,7 +123,11 @@ pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
     };
     app.check_level(level::DESIRED_STATE)?;
     let items = Arc::new(items);
-    let call = Call { app, request, options, allows_data_loss, items, is_large, digest };
+    // Items have no entity tags, so no other value can match.
+    let mut conditions = request.headers().get_all(IF_NONE_MATCH).iter();
+    let only_creates = conditions.any(|it| it.as_bytes().trim_ascii() == b"*");
+    let call =
+        Call { app, request, options, allows_data_loss, only_creates, items, is_large, digest };
     let mut outcome = Outcome::default();
     let failure = call.execute(&mut outcome).await.err();
     let mode = AuditMode::of(&call.options);
@@ -186,6 +204,7 @@ impl Call<'_> {
             let is_real = self.options.run_mode == RunMode::Real;
             let turn = (is_real && plan.items.iter().any(ItemPlan::has_changes)).then_some(turn);
             self.admit(&plan, outcome).await?;
+            self.check_only_creates(&plan, outcome)?;
             // A key is stored even without changes, or a late repeat could undo a newer file.
             if turn.is_some() || is_real && self.options.key.is_some() {
                 self.commit(turn, &plan, outcome).await?;
@@ -253,6 +272,26 @@ impl Call<'_> {
                 result => result?,
             }
         }
+        outcome.check_refusals()
+    }
+
+    /// Refuses the items that exist, except those that an earlier plan of this call has created.
+    fn check_only_creates(&self, plan: &FilePlan, outcome: &mut Outcome) -> Result<(), ApiError> {
+        let others = plan.items.iter().filter(|it| self.only_creates && !outcome.has(it.position));
+        let reports = others.flat_map(|it| &it.reports);
+        let existing = reports.filter(|it| it.change != ItemChange::Created).filter_map(|it| {
+            let (name, agent_id) = (&it.name, it.agent_id.as_ref()?);
+            let error = ApiError::Refused {
+                status: StatusCode::PRECONDITION_FAILED,
+                reason: ErrorReason::AlreadyExists,
+                text: capitalize(&format!("{name} exists on agent {agent_id}")),
+                hint: "To accept or change existing items, remove the header If-None-Match",
+                agent_id: Some(agent_id.clone()),
+            };
+            Some((name.clone(), error))
+        });
+        let existing = Vec::from_iter(existing);
+        outcome.refusals.extend(existing);
         outcome.check_refusals()
     }
 
@@ -338,6 +377,7 @@ impl Call<'_> {
                     reason: ErrorReason::Busy,
                     text: format!("Agent {agent_id} has yet to confirm {count} operations"),
                     hint: "Apply the file again when the agent has caught up",
+                    agent_id: Some(agent_id.clone()),
                 });
             }
             earlier = count;
@@ -354,19 +394,16 @@ impl Call<'_> {
 
     async fn error(&self, item: &ItemName, refusal: Refusal) -> ApiError {
         let (text, hint) = (capitalize(&format!("{item} {refusal}")), refusal.hint());
-        let reason = match refusal {
+        match refusal {
             Refusal::Rejected(operation, rejection) => {
                 let rejected = execute::redact(self.app, self.request, *rejection).await;
-                return ApiError::Rejected(Box::new(RejectionError { operation, ..rejected }));
+                ApiError::Rejected(Box::new(RejectionError { operation, ..rejected }))
             }
-            Refusal::Hidden => return ApiError::Forbidden(text),
-            Refusal::DataLoss(_) => ErrorReason::DataLoss,
-            Refusal::UnknownAgent(_) => ErrorReason::AgentNotFound,
-            Refusal::NoAgent(..) | Refusal::NoRoom(..) => ErrorReason::InsufficientResources,
-            Refusal::Unreconciled(_) => ErrorReason::AgentDiverged,
-            Refusal::Blocked(_, Obstacle::Moving | Obstacle::Trashed) => ErrorReason::VolumeLocked,
-            _ => ErrorReason::Conflict,
-        };
-        ApiError::Refused { status: StatusCode::CONFLICT, reason, text, hint }
+            Refusal::Hidden => ApiError::Forbidden(text),
+            _ => {
+                let (reason, agent_id) = reason::of(refusal);
+                ApiError::Refused { status: StatusCode::CONFLICT, reason, text, hint, agent_id }
+            }
+        }
     }
 }

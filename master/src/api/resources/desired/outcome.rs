@@ -38,6 +38,11 @@ impl Outcome {
         self.items.len()
     }
 
+    /// Returns whether the item at this position in the file is committed.
+    pub(super) fn has(&self, position: usize) -> bool {
+        self.items.contains_key(&position)
+    }
+
     pub(super) fn check_refusals(&self) -> Result<(), ApiError> {
         self.refusals.first().map_or(Ok(()), |it| Err(it.1.clone()))
     }
