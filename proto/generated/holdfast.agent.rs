@@ -1246,6 +1246,9 @@ pub struct Order {
     /// An `agent_protocol::copy::Stamping`, as JSON.
     #[prost(string, optional, tag = "4")]
     pub stamping: ::core::option::Option<::prost::alloc::string::String>,
+    /// A JSON list of `agent_protocol::copy::VolumeFacts`.
+    #[prost(string, optional, tag = "5")]
+    pub facts: ::core::option::Option<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Order {
     const NAME: &'static str = "Order";

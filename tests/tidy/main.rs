@@ -9,6 +9,7 @@
 //! - `calls.rs`: the direction of method calls in the replicated state
 //! - `purity.rs`: pure modules and library boundaries
 //! - `durability.rs`: files are renamed only by the crate `durable`
+//! - `deletions.rs`: one function of the agent removes the files of volumes
 //! - `formats.rs`: serialized names, which are a storage format
 //! - `pins.rs`: what was recorded from the releases stays unchanged
 //! - `planted.rs`: the simulation's planted bugs
@@ -19,6 +20,7 @@ mod builds;
 mod calls;
 mod ci;
 mod commands;
+mod deletions;
 mod docs;
 mod durability;
 mod formats;

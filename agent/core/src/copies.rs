@@ -18,7 +18,7 @@ use resources::types::id::Seq;
 use resources::types::time::Timestamp;
 
 use super::Core;
-use super::event::{Action, UnavailableVolume, VolumeKey, Write};
+use super::event::{Action, UnavailableVolume, VolumeKey, VolumeRecord, Write};
 
 /// Time between the checkpoints that record that volumes are still in use.
 const USE_INTERVAL: Duration = Duration::from_secs(60);
@@ -200,11 +200,16 @@ impl Copies {
         self.change_contents(keys, Contents::Filling(Fill::Restore), Contents::Abandoned)
     }
 
-    pub(super) fn report(&self, used: &BTreeSet<VolumeKey>) -> Vec<CopyReport> {
+    /// Lists the stamps. The uid is stored only in the volume's record, and is added here.
+    pub(super) fn report(
+        &self,
+        records: &BTreeMap<VolumeKey, VolumeRecord>,
+        used: &BTreeSet<VolumeKey>,
+    ) -> Vec<CopyReport> {
         let reports = self.stamps.iter().map(|(key, stamp)| CopyReport {
             role: key.role.clone(),
             volume_id: key.id.clone(),
-            stamp: stamp.clone(),
+            stamp: CopyStamp { uid: records.get(key).and_then(|it| it.uid), ..stamp.clone() },
             is_in_use: used.contains(key),
         });
         reports.take(REPORTS_MAX).collect()

@@ -20,7 +20,7 @@ use agent_protocol::transfer::{Transfer, TransferReport};
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::types::id::{AgentId, OperationId, Seq, VolumeId};
+use resources::types::id::{AgentId, OperationId, Seq, VolumeId, VolumeUid};
 use resources::types::role::Role;
 
 /// An input to the core.
@@ -162,6 +162,8 @@ pub enum Write {
     },
     /// The record of a newly created volume directory.
     Volume(VolumeKey, VolumeRecord),
+    /// The record of an older volume, which has learned its uid.
+    VolumeUid(VolumeKey, VolumeRecord),
     /// The history of a volume.
     Stamp(VolumeKey, CopyStamp),
     /// Deletes the record and the stamp of a destroyed volume.
@@ -263,7 +265,14 @@ pub struct VolumeRecord {
     pub create_seq: Seq,
     /// The identity of its directory.
     pub marker: Marker,
+    /// The volume's identity. It never changes once it is set, because the directory's stamp is
+    /// compared with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<VolumeUid>,
 }
+
+/// The uids that an order gives its volumes.
+pub type VolumeUids = BTreeMap<VolumeKey, VolumeUid>;
 
 /// Volumes with their records. A clone takes constant time.
 pub type RecordedVolumes = PersistentMap<VolumeKey, (Resource, VolumeRecord)>;
@@ -277,6 +286,8 @@ pub enum VolumeStep {
         seq: Seq,
         /// The volumes to create.
         volumes: Vec<Resource>,
+        /// The uids for their stamps.
+        uids: VolumeUids,
         /// The source of the order.
         source: CreateSource,
     },
@@ -408,7 +419,8 @@ impl fmt::Display for VolumeKey {
 impl fmt::Display for VolumeRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Marker { device, inode, .. } = self.marker;
-        write!(f, "made by {} as {device}:{inode}", self.create_seq)
+        write!(f, "made by {} as {device}:{inode}", self.create_seq)?;
+        self.uid.map_or(Ok(()), |uid| write!(f, ", uid {uid}"))
     }
 }
 
@@ -449,7 +461,9 @@ impl fmt::Display for Write {
             Self::Complete(completed) => write!(f, "settled {}", settled(&completed.result)),
             Self::Forget(upto) => write!(f, "forget up to {upto}"),
             Self::Applied { seq, failed } => write!(f, "applied {seq}, last failed {failed}"),
-            Self::Volume(key, record) => write!(f, "volume {key} {record}"),
+            Self::Volume(key, record) | Self::VolumeUid(key, record) => {
+                write!(f, "volume {key} {record}")
+            }
             Self::Stamp(key, stamp) => {
                 write!(f, "stamp {key} {:?}, used by {}", stamp.contents, stamp.used_seq)
             }

@@ -534,7 +534,7 @@ impl Core {
             unavailable: self.unavailable.values().map(|entry| entry.volume.clone()).collect(),
             unavailable_bits: Vec::new(),
             failed_disks: self.disks.failed.clone(),
-            copies: self.copies.report(&self.tasks.used_volumes()),
+            copies: self.copies.report(&self.volumes, &self.tasks.used_volumes()),
             tasks: self.tasks.report(),
             executors: self.tasks.named_executors(),
             imported: is_import.then(|| self.total.checkpointed().iter().cloned().collect()),

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use agent_protocol::copy::Contents;
+use agent_protocol::copy::{Contents, VolumeFacts};
 use agent_protocol::message::{Order, OrderResult, Outcome};
 use agent_protocol::usage::size_bytes;
 use resources::operation::Operation;
@@ -23,7 +23,7 @@ use resources::types::raw_message::RawMessage;
 
 use super::event::{
     Action, CompletedOrder, CreateSource, Marker, VolumeKey, VolumeRecord, VolumeResize,
-    VolumeStep, Write, operation_name, touches_directories,
+    VolumeStep, VolumeUids, Write, operation_name, touches_directories,
 };
 use super::{BATCH_ORDERS_MAX, Core, PENDING_ORDERS_MAX};
 
@@ -52,6 +52,8 @@ pub(super) struct ActiveBatch {
     has_trash: bool,
     /// Whether tasks must be launched once the batch is durable.
     has_launch: bool,
+    /// Whether an unavailable volume was destroyed or replaced.
+    has_dropped_unavailable: bool,
 }
 
 /// The kind of a batch.
@@ -226,6 +228,7 @@ impl Core {
                 if let Some(batch) = &mut self.batch {
                     batch.has_launch = true;
                 }
+                self.learn_uids(&order);
             }
             match self.volume_step(&order) {
                 None => self.finish_order(order),
@@ -332,15 +335,19 @@ impl Core {
         };
         match &order.operation {
             Operation::Create { volumes } => {
-                Some(VolumeStep::Create { seq: order.seq, volumes: volumes.clone(), source })
+                let (volumes, uids) = (volumes.clone(), uids_of(order));
+                Some(VolumeStep::Create { seq: order.seq, volumes, uids, source })
             }
             Operation::Destroy { volumes } => {
                 // A forced DESTROY of an unavailable volume keeps its files, also if they come back
                 // with a repaired disk. Without a record, nothing is removed now or later. A job
                 // destroys only a copy that another one has replaced, or that it failed to fill.
+                // The agent's own finding counts too: the masters may not have received it yet.
+                let kept = order.facts.iter().filter(|it| it.keeps_files);
+                let kept: BTreeSet<VolumeKey> = kept.map(key_of).collect();
                 let record = |volume| {
                     let key = VolumeKey::of(volume)?;
-                    let keeps_files = self.unavailable.contains_key(&key)
+                    let keeps_files = (kept.contains(&key) || self.unavailable.contains_key(&key))
                         && self.copies.contents(&key) == Contents::Complete
                         && !order.is_from_job();
                     self.volumes.get(&key).copied().filter(|_| !keeps_files)
@@ -367,11 +374,12 @@ impl Core {
     fn record_volumes(&mut self, order: &Order, records: Vec<Option<(Seq, Marker)>>) {
         let Some(batch) = &mut self.batch else { return };
         let keys = volumes_of(&order.operation).iter().map(VolumeKey::of);
+        let uids = uids_of(order);
         for (key, record) in keys.zip(records) {
             let Some(key) = key else { continue };
-            self.unavailable.remove(&key);
+            batch.has_dropped_unavailable |= self.unavailable.remove(&key).is_some();
             if let Some((create_seq, marker)) = record {
-                let record = VolumeRecord { create_seq, marker };
+                let record = VolumeRecord { create_seq, marker, uid: uids.get(&key).copied() };
                 self.volumes.insert(key.clone(), record);
                 batch.writes.push(Write::Volume(key, record));
             } else {
@@ -379,6 +387,20 @@ impl Core {
                 batch.writes.push(Write::RemoveVolume(key));
             }
         }
+    }
+
+    /// Records the uids of a launch's volumes that were created without one.
+    fn learn_uids(&mut self, order: &Order) {
+        let Some(batch) = &mut self.batch else { return };
+        let mut changed = Vec::new();
+        for (key, uid) in uids_of(order) {
+            if let Some(record) = self.volumes.get_mut(&key).filter(|it| it.uid.is_none()) {
+                record.uid = Some(uid);
+                batch.writes.push(Write::VolumeUid(key.clone(), *record));
+                changed.push(key);
+            }
+        }
+        changed.into_iter().for_each(|key| self.index_volume(key));
     }
 
     fn finish_order(&mut self, order: Order) {
@@ -406,7 +428,7 @@ impl Core {
     }
 
     fn complete_order(&mut self, order: Order, outcome: Outcome) {
-        let Order { seq, operation_id, operation, stamping: _ } = order;
+        let Order { seq, operation_id, operation, stamping: _, facts: _ } = order;
         let result = OrderResult { seq, operation_id, outcome };
         let completed = CompletedOrder { result, operation: Some(strip_payload(operation)) };
         self.completed.insert(seq, completed.clone());
@@ -419,6 +441,11 @@ impl Core {
     fn finish_batch(&mut self, actions: &mut Vec<Action>) {
         let Some(mut batch) = self.batch.take() else { return };
         self.applied_seq = batch.upto;
+        if batch.has_dropped_unavailable {
+            // The next registration replaces the report below. The masters then learn the outcomes
+            // together with the new list, and never call a later volume of this name unavailable.
+            self.report_volumes(actions);
+        }
         batch.writes.extend(self.copies.release());
         if batch.origin != Origin::NoDirectories {
             batch.writes.push(Write::Intents(Vec::new()));
@@ -475,6 +502,14 @@ fn strip_payload(operation: Operation) -> Operation {
         | Operation::Grow { .. }
         | Operation::Shrink { .. } => operation,
     }
+}
+
+fn key_of(facts: &VolumeFacts) -> VolumeKey {
+    VolumeKey { role: facts.role.clone(), id: facts.volume_id.clone() }
+}
+
+fn uids_of(order: &Order) -> VolumeUids {
+    order.facts.iter().filter_map(|it| Some((key_of(it), it.uid?))).collect()
 }
 
 fn volumes_of(operation: &Operation) -> &[Resource] {

@@ -2,7 +2,7 @@
 //! directory, so nothing is written through a link or outside the root. The root is closed to
 //! other users until the tree is complete.
 
-use std::ffi::{CString, OsStr};
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
@@ -19,7 +19,7 @@ use rustix::process::{getegid, geteuid};
 use super::entry::{Attributes, Entry, Inode, Kind, failure};
 use super::walk::{SECTOR_BYTES, check_length, file_type, first_extent, open_directory};
 use super::{BLOCK_BYTES, Summary, at, invalid};
-use crate::storage::volumes::directory;
+use crate::storage::volumes::deletion::{Files, Reason, remove_volume_files};
 
 /// The least that an entry counts towards the size limit, about the size of an inode.
 const ENTRY_BYTES_MIN: u64 = 256;
@@ -437,6 +437,7 @@ fn replacing<T>(
     }
 }
 
+/// Removes an entry of a copy that is being filled.
 pub(super) fn remove(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
-    directory::remove(&parent.try_clone_to_owned()?, &CString::new(name.as_bytes())?)
+    remove_volume_files(Files::Entry(parent, name), Reason::Fill)
 }

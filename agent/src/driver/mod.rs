@@ -233,8 +233,8 @@ fn change_volumes(
 ) {
     while let Ok(step) = steps.recv() {
         let event = match step {
-            VolumeStep::Create { seq, volumes: requested, source } => {
-                Event::VolumesCreated(seq, volumes.create(seq, &requested, source))
+            VolumeStep::Create { seq, volumes: requested, uids, source } => {
+                Event::VolumesCreated(seq, volumes.create(seq, &requested, &uids, source))
             }
             VolumeStep::Destroy { seq, volumes: destroyed } => {
                 transfers.release(destroyed.iter().map(|(volume, _)| volume));

@@ -47,7 +47,7 @@ impl EventLoop {
 pub(super) fn changes_volumes(write: &Write) -> bool {
     match write {
         Write::Entries { put, .. } => put.iter().any(|(entry, _)| entry.volume_id().is_some()),
-        Write::Volume(..) | Write::RemoveVolume(_) => true,
+        Write::Volume(..) | Write::VolumeUid(..) | Write::RemoveVolume(_) => true,
         Write::Stamp(_, stamp) => stamp.contents == Contents::Abandoned,
         _ => false,
     }

@@ -254,7 +254,7 @@ impl EmulatedStorage {
         sleep_until(at).await;
         let (_, step) = self.steps.remove(index);
         match step {
-            VolumeStep::Create { seq, volumes, source } => {
+            VolumeStep::Create { seq, volumes, source, .. } => {
                 let markers = volumes.iter().map(|volume| {
                     let inode = self.directories.make(seq, source, volume)?;
                     Ok(Marker::new(1, inode))

@@ -287,8 +287,7 @@ fn refresh_records(
     for (key, record) in &mut durable.volumes {
         let Some(volume) = total.find_volume(&key.role, &key.id) else { continue };
         let resolved = volumes.resolve(volume, *record);
-        let marker = volumes.refresh(volume, &resolved, used.contains(key));
-        let current = marker.map_or(*record, |marker| VolumeRecord { marker, ..resolved });
+        let current = volumes.refresh(volume, &resolved, used.contains(key)).unwrap_or(*record);
         if current != *record {
             *record = current;
             writes.push(Write::Volume(key.clone(), *record));

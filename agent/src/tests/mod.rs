@@ -9,6 +9,7 @@
 //! - `failed_disks.rs`: disks that return errors
 //! - `volume_safety.rs`, `volume_images.rs`: the data of volumes across crashes and restores
 //! - `copies.rs`: the stamps of volumes
+//! - `volume_identity.rs`: uids, and volumes that follow an unavailable one of the same name
 //! - `volume_usage.rs`: the cost of measuring and listing volumes
 //! - `clean_stops.rs`: signals and grace periods
 //! - `field_reports.rs`, `volume_reports.rs`: failures known from other clusters
@@ -32,6 +33,7 @@ mod supervised;
 mod survivors;
 mod task_termination;
 mod task_users;
+mod volume_identity;
 mod volume_images;
 mod volume_reports;
 mod volume_safety;

@@ -136,6 +136,23 @@ pub enum Stamping {
     },
 }
 
+/// What the masters know about one volume of an order. The leader derives it with the [`Stamping`].
+/// It is no variant of that, because release 0.6.0 skips an unknown field but fails on an unknown
+/// variant, both on the wire and in the intents of a checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeFacts {
+    /// The volume's role.
+    pub role: Role,
+    /// The volume's id.
+    pub volume_id: VolumeId,
+    /// For a CREATE or a launch: its identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<VolumeUid>,
+    /// For a DESTROY: the files of a complete copy stay, whatever the agent finds at its path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_files: bool,
+}
+
 /// A copy, as its agent reports it when it registers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {

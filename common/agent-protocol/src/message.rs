@@ -19,7 +19,7 @@ use resources::types::raw_message::RawMessage;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupReport, BackupWork};
-use crate::copy::{CopyReport, Stamping};
+use crate::copy::{CopyReport, Stamping, VolumeFacts};
 use crate::disk::FailedDisk;
 use crate::heartbeat::Heartbeat;
 use crate::transfer::{JOB_PREFIX, Scheme, Transfer, TransferReport};
@@ -55,13 +55,16 @@ pub struct Order {
     /// What to record about its volumes. Older masters send none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamping: Option<Box<Stamping>>,
+    /// The volumes that have a uid to record or files to keep. Older masters send none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub facts: Vec<VolumeFacts>,
 }
 
 impl Order {
-    /// Creates an order without a stamping.
+    /// Creates an order without a stamping or facts.
     #[must_use]
     pub const fn new(seq: Seq, operation_id: OperationId, operation: Operation) -> Self {
-        Self { seq, operation_id, operation, stamping: None }
+        Self { seq, operation_id, operation, stamping: None, facts: Vec::new() }
     }
 
     /// Returns whether it has the id that a job of the masters gives its orders, which ends with

@@ -33,6 +33,7 @@ fn agent_messages() -> Vec<AgentMessage> {
 fn master_messages() -> Vec<MasterMessage> {
     let orders = operations().into_iter().zip(1..).map(|(operation, seq)| Order {
         stamping: None,
+        facts: Vec::new(),
         seq: Seq(seq),
         operation_id: OperationId::parse(format!("7-{seq}")).unwrap(),
         operation,
@@ -143,4 +144,24 @@ fn invalid_envelopes_are_rejected() {
     let mut envelope = master_to_wire(&fence(), &MasterMessage::Ping);
     envelope.fence = None;
     assert_eq!(master_from_wire(envelope), Err(InvalidWire::Absent("fence")));
+}
+
+#[test]
+fn facts_of_an_order_round_trip_outside_its_stamping() {
+    use agent_protocol::copy::VolumeFacts;
+    use proto::holdfast::agent as wire;
+    use resources::types::id::VolumeUid;
+
+    let facts = vec![VolumeFacts {
+        role: "ads".parse().unwrap(),
+        volume_id: "v1".parse().unwrap(),
+        uid: Some(VolumeUid(u64::MAX)),
+        keeps_files: true,
+    }];
+    let plain = Order::new(Seq(1), OperationId::parse("7-1").unwrap(), operations().remove(0));
+    let order = Order { facts, ..plain.clone() };
+    let sent = wire::Order::from(&order);
+    assert_eq!(Order::try_from(sent.clone()).unwrap(), order);
+    // An older agent skips the field.
+    assert_eq!(wire::Order { facts: None, ..sent }, wire::Order::from(&plain));
 }

@@ -148,6 +148,7 @@ fn agent_task_messages_round_trip() {
 fn launches_and_instructions_round_trip() {
     let orders = launches().into_iter().zip(1..).map(|(launch, seq)| Order {
         stamping: None,
+        facts: Vec::new(),
         seq: Seq(seq),
         operation_id: OperationId::parse(format!("7-{seq}")).unwrap(),
         operation: Operation::Launch(Box::new(launch)),

@@ -67,7 +67,7 @@ impl Model {
             Write::Applied { seq, failed } => {
                 (durable.applied_seq, durable.failed_seq) = (seq, failed);
             }
-            Write::Volume(key, record) => {
+            Write::Volume(key, record) | Write::VolumeUid(key, record) => {
                 durable.volumes.insert(key, record);
             }
             Write::RemoveVolume(key) => {

@@ -84,7 +84,8 @@ pub(super) fn import(config: &Config, work_dir: &Path) -> Result<(), RunError> {
         .adopt(IMPORT_SEQ, &volumes)
         .map_err(|reason| refusal(work_dir, reason))?;
     rows.extend(volumes.iter().zip(markers).filter_map(|(volume, marker)| {
-        Some(Write::Volume(VolumeKey::of(volume)?, VolumeRecord { create_seq: IMPORT_SEQ, marker }))
+        let record = VolumeRecord { create_seq: IMPORT_SEQ, marker, uid: None };
+        Some(Write::Volume(VolumeKey::of(volume)?, record))
     }));
     Checkpoint::create_imported(work_dir, &checkpoint_id, &origin, &total, &rows)?;
     let (reserved_resources, volumes) = (imported.len() - volumes.len(), volumes.len());

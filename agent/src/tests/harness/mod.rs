@@ -209,8 +209,8 @@ impl Agent {
                     Action::Checkpoint(writes) => {
                         self.recovered.checkpoint.commit(&writes).unwrap();
                     }
-                    Action::Volumes(VolumeStep::Create { seq, volumes, source }) => {
-                        let made = self.recovered.volumes.create(seq, &volumes, source);
+                    Action::Volumes(VolumeStep::Create { seq, volumes, uids, source }) => {
+                        let made = self.recovered.volumes.create(seq, &volumes, &uids, source);
                         failpoint::pass("the volumes are made");
                         events.push(Event::VolumesCreated(seq, made));
                     }

@@ -41,7 +41,7 @@ fn rows() -> Vec<Vec<u8>> {
         encode(&fence()),
         encode(&order()),
         encode(&SettledRow::from(&CompletedOrder { result, operation: Some(operation) })),
-        encode(&VolumeRow::from(&VolumeRecord { create_seq: seq, marker })),
+        encode(&VolumeRow::from(&VolumeRecord { create_seq: seq, marker, uid: None })),
     ]
 }
 

@@ -56,7 +56,7 @@ fn rows(last: &Registration, total: &Resources) -> Vec<Write> {
     let mut rows = vec![applied, diff_totals(&Resources::new(), total)];
     rows.extend(last.agent_id.clone().map(Write::AgentId));
     rows.extend(last.fence.clone().map(Write::Fence));
-    let record = VolumeRecord { create_seq: last.applied_seq, marker: Marker::UNKNOWN };
+    let record = VolumeRecord { create_seq: last.applied_seq, marker: Marker::UNKNOWN, uid: None };
     rows.extend(total.volumes().filter_map(VolumeKey::of).map(|key| Write::Volume(key, record)));
     rows.extend(
         last.copies.iter().cloned().map(|copy| {

@@ -12,7 +12,7 @@ use agent_protocol::message::{OrderResult, Outcome};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::value::{ItemSet, Ranges, Scalar, Value};
-use resources::types::id::{OperationId, Seq};
+use resources::types::id::{OperationId, Seq, VolumeUid};
 
 use super::{
     EXECUTORS, FRAMEWORKS, INTENTS, LAST_EVENTS, META, RESOURCES, SETTLED, STAMPS, STATUSES,
@@ -28,19 +28,21 @@ pub(super) struct VolumeRow {
     /// Older agents neither write nor read this field.
     #[serde(default)]
     birth: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    uid: Option<VolumeUid>,
 }
 
 impl From<&VolumeRecord> for VolumeRow {
     fn from(record: &VolumeRecord) -> Self {
-        let VolumeRecord { create_seq, marker: Marker { device, inode, birth } } = *record;
-        Self { create_seq, device, inode, birth }
+        let VolumeRecord { create_seq, marker: Marker { device, inode, birth }, uid } = *record;
+        Self { create_seq, device, inode, birth, uid }
     }
 }
 
 impl From<VolumeRow> for VolumeRecord {
     fn from(row: VolumeRow) -> Self {
-        let VolumeRow { create_seq, device, inode, birth } = row;
-        Self { create_seq, marker: Marker { device, inode, birth } }
+        let VolumeRow { create_seq, device, inode, birth, uid } = row;
+        Self { create_seq, marker: Marker { device, inode, birth }, uid }
     }
 }
 
@@ -135,7 +137,7 @@ fn write_row(
             settled.insert(ended.result.seq.0, row.as_slice())?;
         }
         Write::Forget(upto) => settled.retain_in(..=upto.0, |_, _| false)?,
-        Write::Volume(key, record) => {
+        Write::Volume(key, record) | Write::VolumeUid(key, record) => {
             let mut table = transaction.open_table(VOLUMES)?;
             let row = encode(&VolumeRow::from(record));
             table.insert((key.role.as_str(), key.id.as_str()), row.as_slice())?;

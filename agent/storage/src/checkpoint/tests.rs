@@ -125,6 +125,7 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
     let total: Resources = parse::resources_text("cpus:4", &Role::star()).unwrap();
     let order = Order {
         stamping: None,
+        facts: Vec::new(),
         seq: Seq(1),
         operation_id: OperationId::parse("o1").unwrap(),
         operation: Operation::Reserve { resources: vec![reservation(3)], source: Vec::new() },
@@ -192,7 +193,7 @@ fn volume_rows_are_compatible_with_the_previous_version() {
     let previous = Previous { create_seq: 2, device: 3, inode: 9 };
     let row: row::VolumeRow = msgpack::decode(&encode(&previous)).unwrap();
     let mut record = VolumeRecord::from(row);
-    assert_eq!(record, VolumeRecord { create_seq: Seq(2), marker: Marker::new(3, 9) });
+    assert_eq!(record, VolumeRecord { create_seq: Seq(2), marker: Marker::new(3, 9), uid: None });
     record.marker.birth = Some(7);
     let row = encode(&row::VolumeRow::from(&record));
     assert_eq!(msgpack::decode::<Previous>(&row).unwrap(), previous);

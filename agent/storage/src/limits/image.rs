@@ -134,7 +134,7 @@ impl Image {
         !fs::symlink_metadata(self.path()).is_err_and(|error| error.kind() == ErrorKind::NotFound)
     }
 
-    /// Builds an empty image and leaves it mounted. After a failure, call [`Self::remove`].
+    /// Builds an empty image and leaves it mounted. After a failure, call [`Self::abandon`].
     pub fn create(&self, size: u64) -> Result<(), String> {
         let (size, draft) = (whole_blocks(size)?, self.draft());
         unmount(&self.mount_point, UnmountFlags::DETACH)?;
@@ -154,10 +154,11 @@ impl Image {
         self.commit_draft()
     }
 
-    /// Removes an image that no task has used.
-    pub fn remove(&self) -> Result<(), String> {
+    /// Unmounts an image that no task has used, and removes its draft. The caller removes
+    /// [`IMAGE`].
+    pub fn abandon(&self) -> Result<(), String> {
         unmount(&self.mount_point, UnmountFlags::DETACH)?;
-        remove_file(&self.draft()).and(remove_file(&self.path()))
+        remove_file(&self.draft())
     }
 
     /// Checks and mounts the image unless it is mounted, and returns its loop device. Fails if the

@@ -12,14 +12,14 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use agent_core::event::{CreateSource, Marker};
+use agent_core::event::{CreateSource, Marker, VolumeKey, VolumeUids};
 use rustix::fs::{AtFlags, Mode, StatVfsMountFlags};
 use rustix::io::Errno;
 use tracing::{info, warn};
 
 use agent_protocol::usage::size_bytes;
 use resources::resource::Resource;
-use resources::types::id::Seq;
+use resources::types::id::{Seq, VolumeUid};
 
 use super::directory::{
     IfMissing, list_entries, make_private, marker_of, open_child, open_parent, open_root, reclaim,
@@ -37,6 +37,7 @@ struct NewVolume {
     /// Its position in the order.
     position: usize,
     name: String,
+    uid: Option<VolumeUid>,
     location: VolumeLocation,
     size_bytes: u64,
 }
@@ -69,13 +70,14 @@ impl Volumes {
         &self,
         seq: Seq,
         volumes: &[Resource],
+        uids: &VolumeUids,
         source: CreateSource,
     ) -> Result<Vec<Marker>, String> {
         let mut made = Made::default();
-        let markers = self.create_all(seq, volumes, source, &mut made);
+        let markers = self.create_all(seq, volumes, uids, source, &mut made);
         if markers.is_err() {
             for (location, limit) in &made.limits {
-                self.remove_new_limit(location, *limit);
+                self.remove_new_limit(seq, location, *limit);
             }
             for (root, relative) in made.directories.iter().rev() {
                 // Roll back only the directories that this call created, and only if they are
@@ -112,6 +114,7 @@ impl Volumes {
         &self,
         seq: Seq,
         volumes: &[Resource],
+        uids: &VolumeUids,
         source: CreateSource,
         made: &mut Made,
     ) -> Result<Vec<Marker>, String> {
@@ -119,7 +122,8 @@ impl Volumes {
         for (position, volume) in volumes.iter().enumerate() {
             let (name, location) = (name_of(volume), self.locate(volume)?);
             let size_bytes = size_bytes(volume);
-            let new_volume = NewVolume { seq, source, position, name, location, size_bytes };
+            let uid = VolumeKey::of(volume).and_then(|key| uids.get(&key).copied());
+            let new_volume = NewVolume { seq, source, position, name, uid, location, size_bytes };
             new_volume.check_writable()?;
             let existing = match &new_volume.location {
                 VolumeLocation::Mount(root) => self.prepare_mount(&new_volume, root)?,
@@ -148,7 +152,7 @@ impl Volumes {
         }
         // Images follow their stamps, so that a replay does not take one for an operator's file.
         for (new_volume, ..) in prepared.iter().filter(|(.., limit)| *limit == Some(Limit::Image)) {
-            let provided = self.provide_image(&new_volume.location, new_volume.size_bytes);
+            let provided = self.provide_image(seq, &new_volume.location, new_volume.size_bytes);
             if provided.map_err(|reason| new_volume.refusal(&reason))? {
                 made.limits.push((new_volume.location.clone(), Limit::Image));
             }
@@ -318,7 +322,8 @@ impl Volumes {
             } else {
                 restrict_to_owner(&directory);
             }
-            Stamp { limit, ..self.stamp(&new_volume.name, new_volume.seq, marker) }
+            let stamp = self.stamp(&new_volume.name, new_volume.seq, marker);
+            Stamp { limit, uid: new_volume.uid, ..stamp }
                 .write_to(&new_volume.location, &directory);
         }
         failpoint::pass("a volume's directory is stamped");

@@ -45,7 +45,7 @@ impl Volumes {
                 }
                 removed.is_ok()
             }
-            (Ok((_, Verdict::Later | Verdict::Foreign)), _) => true,
+            (Ok((_, Verdict::Later | Verdict::Foreign | Verdict::OtherUid(_))), _) => true,
             // The disk may be unmounted, or its stamp unreadable.
             (Ok((found, Verdict::Same | Verdict::Different)), _) => found.stamps().next().is_some(),
             (Err(Errno::NOENT), VolumeLocation::Directory { root, relative }) => {

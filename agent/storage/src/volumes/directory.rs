@@ -9,6 +9,7 @@ use agent_core::event::Marker;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags};
 use rustix::io::Errno;
 
+/// For sandboxes and container images. `deletion.rs` removes the files of volumes.
 pub use super::removal::remove;
 use crate::failpoint;
 

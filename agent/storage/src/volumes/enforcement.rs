@@ -2,7 +2,7 @@
 //! at DESTROY. The limit is recorded in the volume's stamp, where no task or archive can forge it,
 //! and does not follow later changes of the agent's flags.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use agent_core::event::{Marker, VolumeRecord, VolumeResize};
@@ -13,7 +13,9 @@ use tracing::{info, warn};
 use agent_protocol::usage::{Enforcement, size_bytes};
 use resources::resource::volume_path::volume_path;
 use resources::resource::{DiskSourceKind, Resource};
+use resources::types::id::Seq;
 
+use super::deletion::{Files, Reason, remove_volume_files};
 use super::directory::{IfMissing, marker_of, open_parent};
 use super::stamp::{StampedDirectory, Verdict};
 use super::{VolumeLocation, Volumes, name_of, root_of};
@@ -164,6 +166,7 @@ impl Volumes {
     /// Builds or mounts the image of a new volume. Returns whether it is new.
     pub(super) fn provide_image(
         &self,
+        seq: Seq,
         location: &VolumeLocation,
         size: u64,
     ) -> Result<bool, String> {
@@ -174,13 +177,14 @@ impl Volumes {
         if image.exists() {
             return image.mount().map(|_| false);
         }
-        image.create(size).map(|()| true).or_else(|reason| image.remove().and(Err(reason)))
+        let made = image.create(size).map(|()| true);
+        made.or_else(|reason| remove_new_image(seq, location, &image).and(Err(reason)))
     }
 
     /// Undoes a limit that a failed CREATE has set.
-    pub(super) fn remove_new_limit(&self, location: &VolumeLocation, limit: Limit) {
+    pub(super) fn remove_new_limit(&self, seq: Seq, location: &VolumeLocation, limit: Limit) {
         let removed = open(location).and_then(|directory| match limit {
-            Limit::Image => self.image(location, directory)?.remove(),
+            Limit::Image => remove_new_image(seq, location, &self.image(location, directory)?),
             Limit::Quota(project) => quota::release(&location.path(), project),
         });
         if let Err(reason) = removed {
@@ -288,6 +292,16 @@ fn limit_at(location: &VolumeLocation) -> Result<Option<Limit>, String> {
 
 fn open(location: &VolumeLocation) -> Result<OwnedFd, String> {
     location.open().map_err(|errno| format!("cannot open {}: {errno}", location.path().display()))
+}
+
+/// Removes the image of a failed CREATE.
+fn remove_new_image(seq: Seq, location: &VolumeLocation, image: &Image) -> Result<(), String> {
+    image.abandon()?;
+    let directory = open(location)?;
+    let file = Files::Entry(directory.as_fd(), image::IMAGE.as_ref());
+    remove_volume_files(file, Reason::FailedCreate(seq)).map_err(|error| {
+        format!("cannot remove {}: {error}", location.path().join(image::IMAGE).display())
+    })
 }
 
 fn release_project(directory: &Path, project: u32) {

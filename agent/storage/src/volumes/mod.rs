@@ -10,6 +10,7 @@
 //! - `enforcement.rs`: hard limits, and where the data of a volume is
 //! - `staging.rs`: btrfs subvolumes, and the places for the copies of backups
 //! - `stamp.rs`: identifies directories across reboots and restores
+//! - `deletion.rs`: the one function that removes files of a volume
 //! - `trash.rs`: moves directories to the trash and empties it
 //! - `deferred.rs`: repeats removals that have failed
 //! - `presence.rs`: detects PATH disks that are not mounted, or are another agent's
@@ -22,6 +23,7 @@
 mod adopt;
 mod create;
 mod deferred;
+pub mod deletion;
 pub mod directory;
 pub mod enforcement;
 pub mod presence;
@@ -33,7 +35,7 @@ mod trash;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -48,8 +50,8 @@ use resources::resource::volume_path::volume_path;
 use resources::resource::{DiskSource, DiskSourceKind, Resource};
 use resources::types::id::{CheckpointId, Seq};
 
+use self::deletion::{Files, Reason, remove_volume_files};
 use self::directory::{is_unmounted, marker_of, open_path, open_root, reclaim, restrict_to_owner};
-use self::removal::remove_contents;
 use self::stamp::{Stamp, StampedDirectory, Verdict};
 use crate::failpoint;
 use crate::limits::Limit;
@@ -206,10 +208,10 @@ impl Volumes {
         }
         let is_volume = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
         match &location {
-            VolumeLocation::Mount(root) => clear_mount(root, is_volume)?,
+            VolumeLocation::Mount(root) => clear_mount(root, seq, is_volume)?,
             VolumeLocation::Directory { root, relative } => {
                 let _lock = self.lift_limit(volume, record, &location);
-                self.discard(root, relative, &format!("{seq}-{n}"), is_volume)?;
+                self.discard(root, relative, seq, n, is_volume)?;
             }
         }
         Ok(())
@@ -229,6 +231,9 @@ impl Volumes {
             Ok((_, Verdict::Same)) => return Ok(()),
             Ok((_, Verdict::Later)) => "a later volume was made there".to_owned(),
             Ok((_, Verdict::Foreign)) => "another agent has made a volume there".to_owned(),
+            Ok((_, Verdict::OtherUid(uid))) => {
+                format!("its stamp has the uid {uid}, which is not this volume's")
+            }
             Ok((found, Verdict::Different))
                 if matches!(location, VolumeLocation::Mount(_))
                     || found.marker.device != record.marker.device =>
@@ -255,23 +260,24 @@ impl Volumes {
         found.flaw(&location, &expected).filter(|_| verdict == Verdict::Same)
     }
 
-    /// Renews outdated stamps of an available volume and returns its current marker. Also restricts
+    /// Renews outdated stamps of an available volume and returns its current record. Also restricts
     /// the permissions of a volume from an older agent, unless a task uses it.
     pub fn refresh(
         &self,
         volume: &Resource,
         record: &VolumeRecord,
         is_used: bool,
-    ) -> Option<Marker> {
+    ) -> Option<VolumeRecord> {
         let location = self.locate(volume).ok()?;
         let directory = location.open().ok()?;
         let (found, Verdict::Same) = self.identify(volume, record, &location, &directory).ok()?
         else {
             return None;
         };
-        let limit = found.limit();
-        let stamp =
-            Stamp { limit, ..self.stamp(&name_of(volume), record.create_seq, found.marker) };
+        let (limit, name) = (found.limit(), name_of(volume));
+        // An older copy of the checkpoint may lack the uid.
+        let uid = record.uid.or_else(|| found.uids(&self.owner, &name, record.create_seq).next());
+        let stamp = Stamp { limit, uid, ..self.stamp(&name, record.create_seq, found.marker) };
         if !found.is_current(&location, &stamp) {
             if !is_used && found.stamps().all(|stamp| stamp.volume.is_none()) {
                 restrict_to_owner(&directory);
@@ -282,7 +288,7 @@ impl Volumes {
         if let Some(limit) = limit {
             self.restore_limit(volume, &location, limit);
         }
-        Some(found.marker)
+        Some(VolumeRecord { marker: found.marker, uid, ..*record })
     }
 
     fn identify(
@@ -309,7 +315,16 @@ impl Volumes {
     fn stamp(&self, volume: &str, seq: Seq, directory: Marker) -> Stamp {
         let (owner, volume) = (self.owner.clone(), Some(volume.to_owned()));
         let work_dir = self.work_dir.to_str().map(str::to_owned);
-        Stamp { owner, work_dir, seq, volume, directory, is_destroyed: false, limit: None }
+        Stamp {
+            owner,
+            work_dir,
+            seq,
+            volume,
+            directory,
+            is_destroyed: false,
+            limit: None,
+            uid: None,
+        }
     }
 
     fn locate(&self, volume: &Resource) -> Result<VolumeLocation, String> {
@@ -335,6 +350,7 @@ fn name_of(volume: &Resource) -> String {
 /// Removes everything inside a mount's root, durably; the root stays.
 fn clear_mount(
     root: &Path,
+    seq: Seq,
     is_volume: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
 ) -> Result<(), VolumeFailure> {
     let fail = |action| {
@@ -355,7 +371,8 @@ fn clear_mount(
     }
     // Otherwise the last user could add files, which the next volume would adopt as an operator's.
     reclaim(&directory);
-    remove_contents(&directory).map_err(fail("empty the mount"))?;
+    remove_volume_files(Files::Contents(directory.as_fd()), Reason::Destroy(seq))
+        .map_err(fail("empty the mount"))?;
     // Keep the stamp, in case a stale checkpoint is restored. `is_destroyed` marks files added
     // later as not being leftovers.
     let location = VolumeLocation::Mount(root.to_owned());

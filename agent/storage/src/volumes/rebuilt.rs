@@ -97,6 +97,6 @@ impl Volumes {
                 && !it.is_destroyed
                 && it.volume.as_ref().is_none_or(|name| *name == name_of(volume))
         })?;
-        Some(VolumeRecord { create_seq: stamp.seq, marker: stamp.directory })
+        Some(VolumeRecord { create_seq: stamp.seq, marker: stamp.directory, uid: stamp.uid })
     }
 }

@@ -10,7 +10,8 @@
 //!   the whole disk was restored or only the volume's directory was replaced.
 //!
 //! The owner and the order tie the directory to the volume's history, which is in the checkpoint
-//! (`agent/core/src/copies.rs`).
+//! (`agent/core/src/copies.rs`). A directory whose stamp has another uid than the checkpoint holds
+//! another volume's data, and is neither used nor removed.
 //!
 //! Older agents wrote only the attribute, as `<device>:<inode>/<checkpoint id>/<order>`.
 
@@ -26,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use agent_protocol::copy::Flaw;
-use resources::types::id::{CheckpointId, Seq};
+use resources::types::id::{CheckpointId, Seq, VolumeUid};
 
 use super::VolumeLocation;
 use super::directory::{IfMissing, marker_of, open_parent};
@@ -54,6 +55,9 @@ pub(super) struct Stamp {
     /// The volume's hard limit, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) limit: Option<Limit>,
+    /// The volume's identity, if the agent knew it when it wrote the stamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) uid: Option<VolumeUid>,
 }
 
 /// Contents of a stamp file.
@@ -73,6 +77,8 @@ pub(super) enum Verdict {
     Later,
     /// Another agent has created a volume there.
     Foreign,
+    /// It would count as the volume, but its stamp has this other uid.
+    OtherUid(VolumeUid),
     /// Another directory or file system.
     Different,
 }
@@ -121,6 +127,21 @@ impl StampedDirectory {
         self.original().or_else(|| self.stamps().next())?.limit
     }
 
+    /// Returns the uids in the stamps that were written for this directory, or for the volume that
+    /// this order created.
+    pub(super) fn uids(
+        &self,
+        owner: &CheckpointId,
+        volume: &str,
+        seq: Seq,
+    ) -> impl Iterator<Item = VolumeUid> {
+        let applies = move |stamp: &&Stamp| {
+            stamp.directory.is_same(self.marker)
+                || (&stamp.owner, stamp.volume.as_deref(), stamp.seq) == (owner, Some(volume), seq)
+        };
+        self.stamps().filter(applies).filter_map(|stamp| stamp.uid)
+    }
+
     /// Returns the stamp that was written for this directory. A stamp copied here with another
     /// volume's files proves nothing.
     pub(super) fn original(&self) -> Option<&Stamp> {
@@ -148,7 +169,11 @@ impl StampedDirectory {
             Some(stamp) if stamp.owner != *owner => Verdict::Foreign,
             Some(stamp) if stamp.seq > record.create_seq => Verdict::Later,
             _ if record.marker == Marker::UNKNOWN => Verdict::Different,
-            _ if has_matching_stamp || self.marker.is_same(record.marker) => Verdict::Same,
+            _ if has_matching_stamp || self.marker.is_same(record.marker) => {
+                let mut uids = self.uids(owner, volume, record.create_seq);
+                let other = record.uid.and_then(|own| uids.find(|it| *it != own));
+                other.map_or(Verdict::Same, Verdict::OtherUid)
+            }
             _ => Verdict::Different,
         }
     }
@@ -309,6 +334,7 @@ fn parse(value: &[u8]) -> Option<Stamp> {
             directory: Marker::new(device.parse().ok()?, inode.parse().ok()?),
             is_destroyed: false,
             limit: None,
+            uid: None,
         })
     })
 }

@@ -65,8 +65,11 @@ impl VolumeFixture {
         self.folder.path().join("volumes/roles/eng web/v1")
     }
     fn create(&self, volume: &Resource) -> VolumeRecord {
-        let marker = self.volumes.create(Seq(1), std::slice::from_ref(volume), Ordered).unwrap()[0];
-        VolumeRecord { create_seq: Seq(1), marker }
+        let marker = self
+            .volumes
+            .create(Seq(1), std::slice::from_ref(volume), &BTreeMap::new(), Ordered)
+            .unwrap()[0];
+        VolumeRecord { create_seq: Seq(1), marker, uid: None }
     }
     fn destroy(&self, seq: u64, volume: &Resource, record: Option<VolumeRecord>) {
         self.volumes.destroy(Seq(seq), &[(volume.clone(), record)]).unwrap();
@@ -125,8 +128,10 @@ fn agents_that_share_a_root_empty_their_own_trash() {
     let agents = [("k1", &one), ("k2", &two)];
     let agents = agents.map(|(name, work_dir)| volumes_of(name, work_dir.path(), &[&volume]));
     for agent in &agents {
-        let marker = agent.create(Seq(1), std::slice::from_ref(&volume), Ordered).unwrap()[0];
-        let record = VolumeRecord { create_seq: Seq(1), marker };
+        let marker = agent
+            .create(Seq(1), std::slice::from_ref(&volume), &BTreeMap::new(), Ordered)
+            .unwrap()[0];
+        let record = VolumeRecord { create_seq: Seq(1), marker, uid: None };
         agent.destroy(Seq(2), &[(volume.clone(), Some(record))]).unwrap();
     }
     let is_kept = |name: &str| root.path().join(TRASH).join(name).join("2-0").is_dir();
@@ -156,7 +161,8 @@ fn failed_create_is_rolled_back() {
     let parent = fixture.directory().parent().unwrap().to_owned();
     fs::create_dir_all(&parent).unwrap();
     fs::write(parent.join("v2"), "a file").unwrap();
-    let reason = fixture.volumes.create(Seq(1), &[good, bad], Ordered).unwrap_err();
+    let reason =
+        fixture.volumes.create(Seq(1), &[good, bad], &BTreeMap::new(), Ordered).unwrap_err();
     assert!(reason.contains("v2"), "{reason}");
     assert!(!fixture.directory().exists(), "the first one is taken back");
 }
@@ -169,7 +175,10 @@ fn destroy_runs_again_after_the_move() {
     fixture.destroy(2, &volume, Some(record));
     // Order 3 of the same batch recreates the directory. The process then crashes, and order 2 is
     // replayed.
-    fixture.volumes.create(Seq(3), std::slice::from_ref(&volume), Ordered).unwrap();
+    fixture
+        .volumes
+        .create(Seq(3), std::slice::from_ref(&volume), &BTreeMap::new(), Ordered)
+        .unwrap();
     fs::write(fixture.directory().join("new"), "x").unwrap();
     fixture.destroy(2, &volume, Some(record));
     assert!(fixture.directory().join("new").exists(), "the new volume is not the old one");
@@ -198,9 +207,14 @@ fn links_are_not_followed() {
     fs::create_dir_all(fixture.directory().parent().unwrap()).unwrap();
     std::os::unix::fs::symlink(outside.path(), fixture.directory()).unwrap();
     let volume = volume(None);
-    assert!(fixture.volumes.create(Seq(1), std::slice::from_ref(&volume), Ordered).is_err());
+    assert!(
+        fixture
+            .volumes
+            .create(Seq(1), std::slice::from_ref(&volume), &BTreeMap::new(), Ordered)
+            .is_err()
+    );
     let marker = marker_of(&open_root(outside.path()).unwrap()).unwrap();
-    fixture.destroy(2, &volume, Some(VolumeRecord { create_seq: Seq(1), marker }));
+    fixture.destroy(2, &volume, Some(VolumeRecord { create_seq: Seq(1), marker, uid: None }));
     assert!(outside.path().join("precious").exists());
 }
 

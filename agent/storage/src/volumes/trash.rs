@@ -3,7 +3,8 @@
 
 use std::ffi::{CString, OsStr};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use rustix::fs::{AtFlags, Dir};
@@ -12,11 +13,11 @@ use tracing::{error, warn};
 
 use resources::types::id::Seq;
 
+use super::deletion::{Files, Reason, remove_volume_files};
 use super::directory::{
     IfMissing, exists, make_private, open_child, open_parent, open_path, open_root,
     restrict_to_owner, unused_name,
 };
-use super::removal::{remove, remove_contents};
 use super::{Root, TRASH, VolumeFailure, Volumes, stamp};
 use crate::checkpoint::free_space::is_short_of_space;
 use crate::failpoint;
@@ -43,13 +44,14 @@ impl Volumes {
         let mut names = Vec::new();
         for entry in Dir::read_from(&trash)? {
             let name = entry?.file_name().to_owned();
-            if trash_seq(&name).is_some_and(|seq| seq <= upto) {
-                names.push(name);
+            if let Some(seq) = trash_seq(&name).filter(|seq| *seq <= upto) {
+                names.push((name, seq));
             }
         }
         let mut result = Ok(());
-        for name in &names {
-            result = result.and(remove(&trash, name));
+        for (name, seq) in &names {
+            let entry = Files::Entry(trash.as_fd(), OsStr::from_bytes(name.as_bytes()));
+            result = result.and(remove_volume_files(entry, Reason::Destroy(*seq)));
             failpoint::pass("an entry of the trash is removed");
         }
         result
@@ -59,15 +61,17 @@ impl Volumes {
         OsStr::new(self.owner.as_str())
     }
 
-    /// Durably moves a volume's directory to the trash, if `is_volume` confirms its identity.
+    /// Durably moves the directory of volume `n` of a DESTROY to the trash, if `is_volume` confirms
+    /// its identity.
     pub(super) fn discard(
         &self,
         root: &Path,
         relative: &Path,
-        entry: &str,
+        seq: Seq,
+        n: usize,
         is_volume: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
     ) -> Result<(), VolumeFailure> {
-        let path = root.join(relative);
+        let (path, entry) = (root.join(relative), &format!("{seq}-{n}"));
         let fail = |action| {
             let path = path.display().to_string();
             move |errno: Errno| VolumeFailure { path, action, source: errno.into() }
@@ -76,10 +80,12 @@ impl Volumes {
         if let Some(directory) = &found
             && is_volume(directory).map_err(fail("inspect the volume"))?
         {
+            let empty =
+                || remove_volume_files(Files::Contents(directory.as_fd()), Reason::Destroy(seq));
             // On a full disk, delete the data in place first: the trash and the next order both
             // need space.
             if is_short_of_space(directory)
-                && let Err(error) = remove_contents(directory)
+                && let Err(error) = empty()
             {
                 warn!(path = %path.display(), %error, "cannot empty the volume in place");
             }
@@ -88,7 +94,7 @@ impl Volumes {
             let name = relative.file_name().unwrap_or_default();
             match self.move_to_trash(root, &parent, name, entry) {
                 Err(Errno::NOSPC | Errno::DQUOT) => {
-                    let removed = match remove_contents(directory) {
+                    let removed = match empty() {
                         Ok(()) => rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR),
                         Err(error) => Err(Errno::from_io_error(&error).unwrap_or(Errno::NOTEMPTY)),
                     };

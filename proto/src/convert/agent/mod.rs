@@ -436,7 +436,8 @@ impl From<&Order> for wire::Order {
             | Operation::Shrink { .. } => None,
         };
         let stamping = order.stamping.as_ref().map(transfers::to_json);
-        Self { seq: order.seq.0, operation: Some(operation), launch, stamping }
+        let facts = (!order.facts.is_empty()).then(|| transfers::to_json(&order.facts));
+        Self { seq: order.seq.0, operation: Some(operation), launch, stamping, facts }
     }
 }
 
@@ -448,6 +449,7 @@ impl TryFrom<wire::Order> for Order {
         Ok(Self {
             seq: Seq(order.seq),
             stamping: order.stamping.map(|it| transfers::from_json("stamping", &it)).transpose()?,
+            facts: transfers::from_json("facts", order.facts.as_deref().unwrap_or("[]"))?,
             operation_id: operation::id_from_wire(&operation)?.ok_or(InvalidWire::Absent("id"))?,
             operation: match order.launch {
                 Some(launch) => tasks::launch_from_wire(launch, &operation)?,

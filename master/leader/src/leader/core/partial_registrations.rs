@@ -31,7 +31,9 @@ impl PartialRegistrations {
         // Only a restore needs the stamps.
         let loses_stamps = (level::RESTORE_HOLDS..level::COPY_STATES).contains(&active)
             && !registration.copies.is_empty();
-        if (loses_disks || loses_shortfall || loses_stamps) && sessions.is_open(id) {
+        let loses_uids = active < level::VOLUME_RECORDS
+            && registration.copies.iter().any(|it| it.stamp.uid.is_some());
+        if (loses_disks || loses_shortfall || loses_stamps || loses_uids) && sessions.is_open(id) {
             self.0.insert(id, active);
         }
     }

@@ -32,6 +32,7 @@ mod moves;
 mod scheduler_calls;
 mod stalls;
 mod statuses;
+mod volume_facts;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -35,6 +35,15 @@ impl State {
                 self.note_launch(agent, record);
             }
         }
+        // A volume may have been created, replaced or given its uid after the backup. The stamps
+        // that remain describe the volumes that the agent has now.
+        if self.level >= level::VOLUME_RECORDS {
+            for (name, report) in &agent.ownership.reports.clone() {
+                if let Some(uid) = report.stamp.uid {
+                    agent.adopt_uid(name, uid);
+                }
+            }
+        }
     }
 
     /// Returns whether an agent's stamps matter after the restore: the trash has an incomplete

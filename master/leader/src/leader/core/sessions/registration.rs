@@ -206,6 +206,7 @@ impl Sessions {
             pings_sent: 0,
             pongs_received: 0,
             probes: Vec::new(),
+            overdue_ping: 0,
         });
         let mut messages = Vec::from_iter(session.position.update(agent));
         messages.extend(cancellations(state, &agent_id, &orders));
@@ -332,6 +333,10 @@ fn drop_needless_stamps(state: &State, registration: &mut Registration) {
         let agent = state.agent_by_checkpoint(&registration.checkpoint_id);
         registration.copies.retain(|copy| agent.is_some_and(|it| it.is_import_reported(copy)));
         registration.copies.shrink_to_fit();
+    }
+    if state.level() < level::VOLUME_RECORDS {
+        // Masters that were restored to an earlier level meet agents that have uids.
+        registration.copies.iter_mut().for_each(|copy| copy.stamp.uid = None);
     }
     let mut bytes = 0;
     registration.copies.retain(|copy| {

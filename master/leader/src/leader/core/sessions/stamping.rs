@@ -1,7 +1,7 @@
 //! Adds to each order what its agent records about the volumes; see `agent_protocol::copy`. All of
 //! it follows from the state, so it needs no log entry and a new leader derives it again.
 
-use agent_protocol::copy::{Fill, Generation, PARENTS_MAX, Parent, Stamping};
+use agent_protocol::copy::{Fill, Generation, PARENTS_MAX, Parent, Stamping, VolumeFacts};
 use agent_protocol::message::{MasterMessage, Order};
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -9,8 +9,8 @@ use resources::resource::Resource;
 use crate::hooks;
 use crate::leader::core::order_batches::order_messages;
 use crate::state::command::SyncStatus;
-use crate::state::reservations::safeguards::volume_name;
-use crate::state::reservations::volumes::CopyState;
+use crate::state::reservations::safeguards::{VolumeName, volume_name};
+use crate::state::reservations::volumes::{CopyState, LossCause};
 use crate::state::{Agent, Presence, State};
 
 /// Stamps an agent's orders and packs them into messages.
@@ -21,6 +21,7 @@ pub(super) fn stamped_messages(
 ) -> impl Iterator<Item = MasterMessage> + use<> {
     for order in &mut orders {
         order.stamping = stamping(state, agent, order).map(Box::new);
+        order.facts = facts(state, agent, order);
     }
     order_messages(orders)
 }
@@ -48,6 +49,42 @@ fn stamping(state: &State, agent: &Agent, order: &Order) -> Option<Stamping> {
         | Operation::Grow { .. }
         | Operation::Shrink { .. } => None,
     }
+}
+
+fn facts(state: &State, agent: &Agent, order: &Order) -> Vec<VolumeFacts> {
+    let with_uid = |volume: &Resource| {
+        let name = volume_name(volume)?;
+        let uid = Some(agent.uid(&name)?);
+        Some(VolumeFacts { role: name.0, volume_id: name.1, uid, keeps_files: false })
+    };
+    let kept = |volume: &Resource| {
+        let (role, volume_id) = volume_name(volume).filter(|it| keeps_files(state, agent, it))?;
+        Some(VolumeFacts { role, volume_id, uid: None, keeps_files: true })
+    };
+    match &order.operation {
+        Operation::Create { volumes } => volumes.iter().filter_map(with_uid).collect(),
+        Operation::Launch(launch) => launch.volumes().filter_map(with_uid).collect(),
+        // A job destroys only a copy that another one has replaced, or that it failed to fill.
+        Operation::Destroy { volumes } if !order.is_from_job() => {
+            volumes.iter().filter_map(kept).collect()
+        }
+        Operation::Destroy { .. }
+        | Operation::Reserve { .. }
+        | Operation::Unreserve { .. }
+        | Operation::Grow { .. }
+        | Operation::Shrink { .. } => Vec::new(),
+    }
+}
+
+/// Returns whether a pending DESTROY is that of an unavailable volume. Its loss record still says
+/// so if the disk has returned since.
+fn keeps_files(state: &State, agent: &Agent, name: &VolumeName) -> bool {
+    !agent.is_available(name)
+        || state.losses_of(name).any(|it| {
+            it.cause == LossCause::Destroyed
+                && it.checkpoint_id == agent.checkpoint_id
+                && Some(it.uid) == agent.uid(name)
+        })
 }
 
 fn parents(state: &State, agent: &Agent, volume: &Resource) -> Vec<Parent> {
