@@ -53,6 +53,7 @@ pub use self::agent_gc::AgentGcPolicy;
 use self::counters::Counts;
 use self::disk_faults::DiskFaults;
 use self::frameworks::{BacklogItem, Frameworks};
+use self::handlers::moves_back::HeldMove;
 use self::handlers::operator::ParkedCalls;
 use self::inverse_offers::InverseOffers;
 use self::liveness::Liveness;
@@ -116,6 +117,7 @@ pub struct Core {
     pub(super) tasks: Tasks,
     pub(super) status_retries: StatusRetries,
     pub(super) parked: ParkedCalls,
+    held_moves: Vec<HeldMove>,
     pub(super) report_batching: ReportBatching,
     /// Callers that wait for an operation to settle.
     pub waiters: BTreeMap<OperationId, Vec<WaiterId>>,
@@ -174,6 +176,7 @@ impl Core {
             tasks: Tasks::default(),
             status_retries: StatusRetries::default(),
             parked: ParkedCalls::new(),
+            held_moves: Vec::new(),
             report_batching: ReportBatching::default(),
             waiters: BTreeMap::new(),
             counts: Counts::default(),
@@ -239,6 +242,7 @@ impl Core {
         let via_log = matches!(&event, Event::Decided { origin: Origin::Session(_), .. });
         let mut actions = self.dispatch(state, event, now);
         actions.extend(self.sync_sessions(state, via_log, now));
+        actions.extend(self.release_held_moves(now));
         actions
     }
 

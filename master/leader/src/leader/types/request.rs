@@ -187,6 +187,16 @@ pub enum ProposeFailure {
         /// Suggested delay before a retry.
         retry_after: Duration,
     },
+    /// Nothing was proposed: a move back would destroy the old copy on its target, and its source
+    /// has not answered a ping.
+    #[error(
+        "agent {agent_id} does not answer, so the move was not started: it would first destroy \
+         the old copy on its target, which may be the last one"
+    )]
+    SourceSilent {
+        /// The source of the move.
+        agent_id: AgentId,
+    },
     /// The call was proposed, and may or may not be committed.
     #[error("the outcome of {} is not known", subject(operation_id.as_ref()))]
     Unknown {
@@ -200,7 +210,10 @@ impl ProposeFailure {
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
-            Self::NotLeader | Self::NoLeader | Self::Overloaded { .. } => true,
+            Self::NotLeader
+            | Self::NoLeader
+            | Self::Overloaded { .. }
+            | Self::SourceSilent { .. } => true,
             Self::Unknown { .. } => false,
         }
     }

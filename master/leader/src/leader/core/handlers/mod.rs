@@ -6,6 +6,7 @@
 //! - `reconciliation.rs`: statuses that the master generates
 //! - `agents.rs`: agent messages and session changes
 //! - `jobs.rs`: the work and steps of moves and backup jobs
+//! - `moves_back.rs`: holds a move that destroys an old copy until its source has answered
 //! - `decided.rs`: outcomes of proposals
 //! - `applied.rs`, `rules.rs`: effects of applied entries
 //! - `explain.rs`: explains why a framework gets no offers
@@ -16,6 +17,7 @@ mod applied;
 mod decided;
 pub mod explain;
 mod jobs;
+pub(super) mod moves_back;
 pub(super) mod operator;
 mod reconciliation;
 mod rules;

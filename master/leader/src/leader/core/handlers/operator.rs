@@ -73,7 +73,7 @@ impl Core {
         }
         if matches!(request.kind, Mutation::Admin(_)) {
             // Only `apply` checks an administrative command, and it needs no offers rescinded.
-            return vec![Action::Propose(Origin::Call(call_id), Proposal::Request(request))];
+            return vec![self.propose_admin_call(state, call_id, request, now)];
         }
         let is_rejected = early_rejection(state, &request).is_some();
         if request.caller.key.is_none() {

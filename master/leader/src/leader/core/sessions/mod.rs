@@ -6,9 +6,11 @@
 //! - `duplicates.rs`: two processes with the same work directory
 //! - `backoff.rs`: retry delays for rejected registrations
 //! - `pings.rs`: health checks
+//! - `round_trips.rs`: proves that an agent was running after a given moment
 //! - `heartbeats.rs`: the confirmations of instances' health
 //! - `reports.rs`: batches order confirmations for the log
-//! - `stamping.rs`: tells agents which copies of a volume a launch replaces
+//! - `stamping.rs`: tells agents the uids of volumes, the copies that a launch replaces, and the
+//!   files that a DESTROY keeps
 
 mod backoff;
 mod duplicates;
@@ -17,6 +19,7 @@ mod pings;
 mod registration;
 mod reports;
 mod rollback;
+mod round_trips;
 mod stamping;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +40,7 @@ use self::heartbeats::Deadlines;
 pub use self::pings::Pings;
 use self::reports::Reports;
 use self::rollback::{Position, TermCheck};
+pub(crate) use self::round_trips::{RoundTrip, RoundTripState};
 use self::stamping::stamped_messages;
 use crate::hooks;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionViews};
@@ -128,6 +132,8 @@ struct LiveSession {
     pongs_received: u64,
     /// Checks whether this agent still runs: one for each other process that claims to be it.
     probes: Vec<Probe>,
+    /// The number of the last ping whose round trip timed out, or 0.
+    overdue_ping: u64,
 }
 
 impl Sessions {

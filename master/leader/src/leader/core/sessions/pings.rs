@@ -130,6 +130,7 @@ pub(super) mod tests {
             pings_sent: 0,
             pongs_received: 0,
             probes: Vec::new(),
+            overdue_ping: 0,
         };
         sessions.by_id.get_mut(&id).unwrap().live = Some(session);
         sessions.by_ping_time.insert((now, id));
