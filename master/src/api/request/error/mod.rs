@@ -387,7 +387,7 @@ impl From<ProposeFailure> for ApiError {
             }
             ProposeFailure::SourceSilent { ref agent_id } => Self::Refused {
                 status: StatusCode::CONFLICT,
-                reason: ErrorReason::Busy,
+                reason: ErrorReason::AgentUnreachable,
                 text: text::capitalize(&failure.to_string()),
                 hint: "Try again when the agent is back. If its machine is lost, run \
                        `holdfast doctor` for the way back to the old copy",
