@@ -89,6 +89,9 @@ def volumes(agent):
     access = {**name, "access": "export"}
     ticket = call("issue_volume_ticket", query=access)["ticket"]
     call("redeem_volume_ticket", query=access, headers={"Holdfast-Ticket": ticket})
+    uid = call("get_volume_record", query=name)["uid"]
+    change("note_volume_backup", {**name, "uid": uid})
+    change("forget_volume", {"uid": uid})
     move = change("start_move", {"volume": name})["move_id"]
     until("the move ends", lambda: call("get_move", move_id=move)["ended_at"])
     change("cancel_move", move_id=move)

@@ -7,6 +7,7 @@
 //! - `naming.rs`: how commands name volumes and reservations
 //! - `backup.rs`: export and import
 //! - `moves.rs`: moves between agents
+//! - `records.rs`: a volume's uid, copies and loss in the commands, the web UI and a cache
 
 mod backup;
 mod desired;
@@ -14,4 +15,5 @@ mod hard_sizes;
 mod moves;
 mod naming;
 mod project_quotas;
+mod records;
 mod usage;

@@ -23,7 +23,7 @@ pub(crate) async fn next(stream: &mut EventStream, kinds: &[&str]) -> Value {
     }
 }
 
-async fn watch(address: &str, query: &str) -> reqwest::Response {
+pub(crate) async fn watch(address: &str, query: &str) -> reqwest::Response {
     let url = format!("http://{address}/api/v1/events?{query}");
     let response = client().get(url).send().await.unwrap();
     assert_eq!(response.headers()["content-type"], "application/x-ndjson");
