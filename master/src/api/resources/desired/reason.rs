@@ -5,7 +5,7 @@ use schema::ErrorReason as Reason;
 
 use crate::state::desired::{Obstacle, Refusal};
 
-/// Returns the reason of a refusal, and the one agent that it concerns.
+/// Returns the reason of a refusal, and the agent whose condition causes it.
 pub(super) fn of(refusal: Refusal) -> (Reason, Option<AgentId>) {
     match refusal {
         Refusal::Blocked(agent, obstacle) | Refusal::Unfit(agent, obstacle) => {
@@ -18,13 +18,13 @@ pub(super) fn of(refusal: Refusal) -> (Reason, Option<AgentId>) {
         Refusal::Level(_) => (Reason::UpgradeUnfinished, None),
         Refusal::DataLoss(_) => (Reason::DataLoss, None),
         Refusal::UnknownAgent(_) => (Reason::AgentNotFound, None),
-        Refusal::Elsewhere(agent, _)
-        | Refusal::Drifted(agent, _)
-        | Refusal::Unmet(agent, _)
-        | Refusal::OtherReservation(agent)
-        | Refusal::TakesVolume(_, agent)
-        | Refusal::ListedTwice(agent) => (Reason::InvalidItem, Some(agent)),
-        Refusal::Fixed(_)
+        Refusal::Elsewhere(..)
+        | Refusal::Drifted(..)
+        | Refusal::Unmet(..)
+        | Refusal::OtherReservation(_)
+        | Refusal::TakesVolume(..)
+        | Refusal::ListedTwice(_)
+        | Refusal::Fixed(_)
         | Refusal::Duplicate(..)
         | Refusal::OfService(_)
         | Refusal::SharedPlacement
