@@ -10,6 +10,7 @@
 //! - `purity.rs`: pure modules and library boundaries
 //! - `durability.rs`: files are renamed only by the crate `durable`
 //! - `deletions.rs`: one function of the agent removes the files of volumes
+//! - `volumes.rs`: one module owns the record of a volume
 //! - `formats.rs`: serialized names, which are a storage format
 //! - `pins.rs`: what was recorded from the releases stays unchanged
 //! - `planted.rs`: the simulation's planted bugs
@@ -29,6 +30,7 @@ mod layout;
 mod pins;
 mod planted;
 mod purity;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -144,6 +144,10 @@ pub enum Kind {
     OldCopyKept,
     /// A machine has less CPU, memory or disk than is reserved or in use.
     AgentShortfall,
+    /// A volume is lost, and nobody has confirmed that.
+    VolumeLost,
+    /// A declared reservation or volume has a part or a copy on a second agent.
+    DeclaredTwice,
 }
 
 /// The part of the cluster that a finding is about.

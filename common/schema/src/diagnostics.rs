@@ -73,8 +73,7 @@ versioned! {
         /// The signs that frameworks are stuck.
         #[serde(default)]
         pub frameworks: Vec<FrameworkFault>,
-        /// The copies in the trash, as `AGENT/ROLE/ID`, of volumes that moved to an agent that is
-        /// gone.
+        /// The copies in the trash, as `AGENT/ROLE/ID`, of volumes whose current copy is lost.
         #[serde(default)]
         pub last_copies: Vec<Remedy>,
         /// The phase of an unfinished rotation of the certificate authorities.
@@ -114,6 +113,13 @@ versioned! {
         /// The lifetime in seconds of this master's certificate, if the master renews it.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub certificate_ttl_seconds: Option<u64>,
+        /// The volumes, as `ROLE/ID`, whose loss nobody has confirmed. Those of instances and those
+        /// in `last_copies` are left out.
+        #[serde(default)]
+        pub lost_volumes: Vec<Remedy>,
+        /// The declared reservations and volumes that have a part or a copy on a second agent.
+        #[serde(default)]
+        pub declared_twice: Vec<Remedy>,
     }
 }
 

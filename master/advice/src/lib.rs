@@ -5,18 +5,8 @@
 //! machine's rules without repeating them. A step that gives up a copy of a volume waits until that
 //! copy counts as lost. `testscripts/` has a golden script for each such step.
 //!
-//! The steps depend on the state of each copy (`CopyState` in `master_state`):
-//!
-//! | State | Entered by | Left by | Step that gives it up |
-//! |---|---|---|---|
-//! | Filling | A job creates it | Its switch: Current. Its failure: Trashed | None |
-//! | Current | CREATE, or a switch to it | Any of the rows below | `TrashVolume`, if duplicate |
-//! | Lost | Its directory is missing | The disk returns: Current | `ForgetVolume`, `Restore` |
-//! | Superseded | A recovery replaces it | `KeepReturned`: Current | `KeepRecovered` |
-//! | Trashed | A switch, or a grace period | `RestoreVolume`: Current | Its deadline |
-//! | InDoubt | The masters are restored | Stamps or `KeepCopy` | `KeepCopy` of another |
-//!
-//! `Recover`, `Replace` and `MarkGone` give up the copies of an agent that is lost.
+//! The steps depend on the record of each volume. `master_state::reservations::volumes` has the
+//! table of its states.
 //!
 //! - `schedulers.rs`: the frameworks that are down, or whose subscription is refused
 //! - `facts.rs`: the input

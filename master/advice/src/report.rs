@@ -10,9 +10,9 @@ use resources::types::id::{AgentId, FrameworkId};
 use schema::{Diagnostics, FrameworkFault};
 
 use crate::facts::Facts;
-use crate::faults::{self, frameworks, outages, returns, shortfalls, splits, teams};
+use crate::faults::{self, declared, frameworks, outages, returns, shortfalls, splits, teams};
 use crate::healing;
-use crate::steps::{Adviser, absences, copies, instances, jobs, trash};
+use crate::steps::{Adviser, absences, copies, instances, jobs, losses, trash};
 
 /// Maximum number of instances whose causes are listed.
 const CAUSES_MAX: usize = 1_000;
@@ -64,6 +64,8 @@ pub fn of_cluster(facts: &Facts<'_>, stalls: &[(FrameworkId, Stall)]) -> Diagnos
         remedies.extend(teams::all(facts));
         report.remedies = Some(remedies);
         (report.last_copies, report.kept_copies) = trash::all(&adviser);
+        report.lost_volumes = losses::all(&adviser);
+        report.declared_twice = declared::all(facts);
         report.failed_disks = instances::failed_disks(&adviser);
     }
     report.hostnames = hostnames(&view.state, &report);

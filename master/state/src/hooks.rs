@@ -23,7 +23,9 @@ use crate::command::accept::{Accept, Step};
 use crate::command::moves::MoveRequest;
 use crate::reservations::safeguards::{VolumeName, volume_name};
 use crate::values::{Choice, TeamUpdate};
-use crate::{Agent, Code, Effect, Moment, OperationRecord, Rejection, State, Task, TaskName};
+use crate::{
+    Agent, Code, CommandKind, Effect, Moment, OperationRecord, Rejection, State, Task, TaskName,
+};
 
 /// Registration and reconciliation. A restore holds each agent until it has been heard.
 impl State {
@@ -202,6 +204,11 @@ impl State {
     /// Returns whether a service will put a volume in the trash as soon as it is unused.
     pub(crate) fn is_discarded_by_service(&self, agent: &Agent, volume: &Resource) -> bool {
         self.is_discarded(agent, volume)
+    }
+
+    /// Returns all such volumes of the services whose list a command may change.
+    pub(crate) fn discarded_in_reach(&self, kind: &CommandKind) -> BTreeSet<(AgentId, VolumeName)> {
+        self.discarded_volumes(kind)
     }
 
     /// Returns whether the instance that owns a volume has left it, or has a second usable copy.

@@ -234,11 +234,11 @@ impl State {
         let versions = self.check_versions(&command.if_versions);
         // Describe the affected objects before the change, for the audit diff.
         let old = self.describe_affected(&command.kind);
-        let agents = self.agents_before(&command.kind);
+        let before = self.before_review(&command.kind);
         match versions.and_then(|()| self.dispatch(now, command)) {
             Ok((response, mut effects)) => {
                 effects.extend(self.review_restore(now, &command.kind));
-                self.review_volumes(now, &command.kind, agents, &mut effects);
+                self.review_volumes(now, &command.kind, before, &mut effects);
                 self.log_result(now, command, &response, &effects);
                 let diff = old.map(|old| self.diff_since(&old, &command.kind));
                 (diff.map_or(response, Response::Amended).at_level(self.level), effects)

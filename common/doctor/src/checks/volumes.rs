@@ -22,9 +22,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     }));
     findings.extend(survey.diagnostics.last_copies.iter().map(|it| {
         let (name, detail, steps) = (&it.subject, &it.detail, it.steps.clone());
-        let message = format!(
-            "{name} is the last copy of a volume that moved to an agent that is gone; {detail}"
-        );
+        let message = format!("{name} is the last copy of a volume that is lost; {detail}");
         Finding::new(Severity::Problem, Kind::LastCopyTrashed, Subject::Volumes, message, steps)
     }));
     findings.extend(survey.diagnostics.kept_copies.iter().map(|it| {
@@ -32,6 +30,22 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         let steps = it.steps.clone();
         Finding::new(Severity::Warning, Kind::OldCopyKept, Subject::Volumes, message, steps)
     }));
+    let diagnostics = &survey.diagnostics;
+    let lists = [
+        (Kind::VolumeLost, &diagnostics.lost_volumes),
+        (Kind::DeclaredTwice, &diagnostics.declared_twice),
+    ];
+    for (kind, remedies) in lists {
+        findings.extend(remedies.iter().map(|it| {
+            Finding::new(
+                Severity::Warning,
+                kind,
+                Subject::Volumes,
+                it.detail.clone(),
+                it.steps.clone(),
+            )
+        }));
+    }
     findings.extend(duplicates(survey));
     findings
 }

@@ -6,7 +6,6 @@ use master_leader::state::reservations::ownership::holds::Stage;
 use master_leader::state::reservations::safeguards::volume_name;
 use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::restore::StartHold;
-use master_leader::state::services::holdings::owner;
 use master_leader::state::{Agent, State};
 use master_services::reason::Reason;
 use resources::resource::Resource;
@@ -87,7 +86,7 @@ pub(super) fn steps(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
 
 /// Returns the loss of a copy that its user does without.
 fn loss_of_spare(state: &State, agent: &Agent, volume: &Resource) -> Loss {
-    let service = owner(volume).and_then(|it| state.service(it.service));
+    let service = state.user_of(volume).and_then(|it| state.service(it.service));
     if state.recorded_state(agent, volume) == CopyState::Superseded {
         // It has the writes since the backup that replaced it.
         Loss::Writes

@@ -10,6 +10,7 @@ use master_leader::state::command::backup::JobAction;
 use master_leader::state::reservations::safeguards::{Safeguard, SafeguardAction, volume_name};
 use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::services::Service;
+use master_leader::state::services::borrowed::is_borrowed;
 use master_leader::state::services::holdings::{Part, owner};
 use master_leader::state::{Agent, State};
 use master_services::reason::Reason;
@@ -94,13 +95,16 @@ fn copies_of<'a>(
 fn lost_volume(adviser: &Adviser<'_>, copy: Located<'_>) -> Remedy {
     let (state, (agent, volume)) = (&*adviser.view.state, copy);
     // Destroying the only copy of an instance would start it empty, although it may have a backup.
-    let user = owner(volume).and_then(|it| {
+    let user = state.user_of(volume).and_then(|it| {
         let (service, Part::Volume(name)) = (state.service(it.service)?, it.part) else {
             return None;
         };
         // A volume of another role may have the same labels.
-        let copies = copies_of(state, service, it.index).remove(&name)?;
-        let is_only = matches!(copies[..], [(own, only)] if own.id == agent.id && only == volume);
+        let is_only = match copies_of(state, service, it.index).remove(&name).as_deref() {
+            Some([(own, only)]) => own.id == agent.id && *only == volume,
+            Some(_) => false,
+            None => is_borrowed(volume),
+        };
         let is_wanted = it.index < service.desired() && service.definition.volume(&name).is_some();
         (is_only && is_wanted).then_some((service, it.index))
     });
@@ -123,8 +127,13 @@ fn lost_volume(adviser: &Adviser<'_>, copy: Located<'_>) -> Remedy {
             operation_id: OperationId::parse("trial").expect("the id is valid"),
             operation: Operation::Destroy { volumes: vec![volume.clone()] },
         });
+        let record = state.record_of(agent, volume);
+        let has_way_back = record.saved_at.is_some() || record.old_copies().next().is_some();
         let [agent, role, volume] = names(copy);
-        let text = format!("remove volume {volume}, if its disk is lost");
+        let mut text = format!("remove volume {volume}, if its disk is lost");
+        if has_way_back {
+            text += "; `holdfast doctor` then lists its old copy or backup";
+        }
         let step = Action::ForgetVolume { agent, role, volume }.step(text);
         steps.push(adviser.explained(rejection, step));
     }

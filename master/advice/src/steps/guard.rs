@@ -44,7 +44,11 @@ fn matching_steps(adviser: &Adviser<'_>, kind: &CommandKind) -> Option<Vec<Step>
         CommandKind::MarkGone { agent_id } => {
             steps =
                 state.agent(agent_id).map(|it| absences::steps(adviser, it)).unwrap_or_default();
-            steps.retain(|it| matches!(it.action, Action::MarkGone { .. }));
+            let on_it = adviser.affected.iter().filter(|it| {
+                state.agents_of_instance(it.service.name(), it.index).any(|own| own.id == *agent_id)
+            });
+            steps.extend(on_it.flat_map(|it| instances::steps(adviser, it)));
+            steps.retain(|it| it.action == Action::MarkGone { agent: agent_id.to_string() });
             steps.iter_mut().for_each(|it| it.agent = Some(agent_id.to_string()));
         }
         CommandKind::Service(command) => {

@@ -12,6 +12,8 @@
 //! - `reconcile.rs`: agents whose disk differs from the log
 //! - `copies.rs`: lost, superseded, duplicate and doubtful copies of volumes
 //! - `trash.rs`: old copies that the trash keeps because the current one cannot be used
+//! - `losses.rs`: the ways back for a volume that is lost
+//! - `old_copies.rs`: the way back of an instance to the copy from before its move
 //! - `jobs.rs`: late backups, and jobs that wait
 //! - `guard.rs`: recognizes an advised command that is run late or twice
 
@@ -20,6 +22,8 @@ pub(crate) mod copies;
 mod guard;
 pub(crate) mod instances;
 pub(crate) mod jobs;
+pub(crate) mod losses;
+mod old_copies;
 pub mod reconcile;
 mod rescue;
 mod service;

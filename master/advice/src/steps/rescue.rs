@@ -31,6 +31,18 @@ fn is_delayed(backup: Option<&Step>) -> bool {
     backup.is_some_and(|step| step.command.is_none())
 }
 
+fn captured_at(backup: &Backup) -> Timestamp {
+    Timestamp::default() + Duration::from_millis(backup.snapshot.captured_at_ms)
+}
+
+/// Moves the command of a step into its text. Without `--lost`, the leader then accepts it.
+fn by_hand(step: Step) -> Step {
+    let Some(command) = step.unguarded().command else { return step };
+    let mut manual = Action::Manual.step(format!("{}, with `{command}`", step.text));
+    (manual.needs_machine_off, manual.loses_since) = (step.needs_machine_off, step.loses_since);
+    manual.giving_up_data(step.gives_up_data).losing(step.loses)
+}
+
 const fn job_error(tried: &Result<State, Rejection>) -> Option<&JobError> {
     let Err(Rejection::Service { refusal: ServiceRefusal::Job(error), .. }) = tried else {
         return None;
@@ -39,7 +51,7 @@ const fn job_error(tried: &Result<State, Rejection>) -> Option<&JobError> {
 }
 
 impl ServiceScope<'_> {
-    fn home(&self, index: u32) -> Option<&Site> {
+    pub(super) fn home(&self, index: u32) -> Option<&Site> {
         self.context.service.home(self.context.state, self.context.holdings, index).site()
     }
 
@@ -69,7 +81,16 @@ impl ServiceScope<'_> {
         if self.is_member(index) {
             return self.rescue_member(index);
         }
-        let backup = self.start_on_backup(index).map(|(step, _)| step);
+        let (backup, saved) = self.start_on_backup(index).unzip();
+        if let Some(copy) = self.copy_before_move(index) {
+            let saved_at = saved.flatten().map(|it| captured_at(&it));
+            if is_delayed(backup.as_ref()) || saved_at > copy.replaced_at {
+                return backup.into_iter().chain([self.return_to(index, &copy, false)]).collect();
+            }
+            // A script may run any command, so only the newest data gets one.
+            let last = backup.unwrap_or_else(|| self.replace(index));
+            return vec![self.return_to(index, &copy, true), by_hand(last)];
+        }
         let empty = backup.is_none().then(|| self.replace(index));
         let earlier = self.replaced_copy(index).or_else(|| self.trashed_copy(index));
         [earlier, backup, empty].into_iter().flatten().collect()
@@ -294,9 +315,7 @@ impl ServiceScope<'_> {
             [is_possible.then(|| Action::KeepCopy { agent, role, volume }.step(text)), restore];
         let last_use = self.context.state.agent(id).and_then(|it| it.last_use(name));
         let is_newer = |backup: Arc<Backup>| match last_use {
-            Some(at) => {
-                Timestamp::default() + Duration::from_millis(backup.snapshot.captured_at_ms) > at
-            }
+            Some(at) => captured_at(&backup) > at,
             // Only a backup that the restored masters have found by a scan can be newer.
             None => backup.framework_id.is_none(),
         };

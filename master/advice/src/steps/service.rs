@@ -94,9 +94,17 @@ impl ServiceScope<'_> {
             Reason::InUse(id) if !(self.context.is_connected)(id) => {
                 [bring_back(state, id)].into_iter().chain(self.confirm_stop(index, id)).collect()
             }
+            // A new agent reports a disk as failed if it has the volumes of another one.
+            Reason::Displaced(id, new)
+                if state.agent(new).is_some_and(|it| !it.failed_disks.is_empty()) =>
+            {
+                vec![mount_work_dir(id)]
+            }
             Reason::Displaced(id, _) => or_rescue(Some(mount_work_dir(id))),
             Reason::Copy(id, _, CopyState::Lost) => or_rescue(Some(mount_disk(id))),
-            Reason::AgentGone(_) | Reason::Held(StartHold::Unfilled(_)) => or_rescue(None),
+            Reason::AgentGone(_) | Reason::Held(StartHold::Unfilled(_) | StartHold::Lost(..)) => {
+                or_rescue(None)
+            }
             Reason::Agent(id, Drained | Deactivated)
             | Reason::WouldStayDown(_, id, Drained | Deactivated)
             | Reason::CannotRestart(id) => {

@@ -3,12 +3,12 @@
 use master_leader::leader::types::absence::AbsenceKind;
 use master_leader::state::Agent;
 use master_leader::state::command::level;
-use master_leader::state::reservations::volumes::SuccessorFault;
-use master_leader::state::services::holdings::owner;
+use master_leader::state::reservations::volumes::{SuccessorFault, VolumeCopy, VolumeRecord};
 use resources::resource::Resource;
-use schema::{Action, Loss, Remedy, RemedyTopic};
+use schema::{Action, Loss, Remedy, RemedyTopic, Step};
 
 use super::copies::names;
+use super::losses::ways_back;
 use super::{Adviser, REMEDIES_MAX};
 
 /// Returns the remedies for the last copies of volumes, and for the other copies that are kept.
@@ -25,10 +25,20 @@ pub(crate) fn all(adviser: &Adviser<'_>) -> (Vec<Remedy>, Vec<Remedy>) {
                 continue;
             };
             // An instance has findings of its own, and its peers or backups may have newer data.
-            let has_service = owner(copy).is_some_and(|it| state.service(it.service).is_some());
-            if matches!(fault, SuccessorFault::Gone) && !has_service {
-                last.extend((last.len() < REMEDIES_MAX).then(|| last_copy(agent, copy)));
-            } else if kept.len() < REMEDIES_MAX {
+            let has_service =
+                state.user_of(copy).is_some_and(|it| state.service(it.service).is_some());
+            let is_last = matches!(fault, SuccessorFault::Gone) && !has_service;
+            let listed = if is_last { last.len() } else { kept.len() };
+            if listed >= REMEDIES_MAX {
+                continue;
+            }
+            let (record, own) = (state.record_of(agent, copy), state.copy_of(agent, copy));
+            let is_given_up = record.copies.iter().all(|it| it.state.is_given_up());
+            if own.replaced_at.is_some() && record.loss.is_none() && (is_last || is_given_up) {
+                kept.extend((kept.len() < REMEDIES_MAX).then(|| spared_copy(agent, copy)));
+            } else if is_last {
+                last.push(last_copy(adviser, &record, &own));
+            } else {
                 kept.push(kept_copy(adviser, agent, copy, fault));
             }
         }
@@ -36,13 +46,24 @@ pub(crate) fn all(adviser: &Adviser<'_>) -> (Vec<Remedy>, Vec<Remedy>) {
     (last, kept)
 }
 
-fn last_copy(agent: &Agent, copy: &Resource) -> Remedy {
-    let [agent, role, volume] = names((agent, copy));
-    let subject = format!("{agent}/{role}/{volume}");
-    let restore = Action::RestoreVolume { agent, role, volume }.step("keep it");
-    let destroy = Action::Manual.step(format!("run `holdfast volume destroy {subject}`"));
-    Remedy::new(RemedyTopic::Other, subject, vec![restore, destroy.giving_up_data(true)])
+fn last_copy(adviser: &Adviser<'_>, record: &VolumeRecord<'_>, copy: &VolumeCopy<'_>) -> Remedy {
+    let subject = names((copy.agent, copy.volume)).join("/");
+    let mut steps = ways_back(adviser, record, Some(copy));
+    steps.extend(record.loss.is_none().then(|| destroy(&subject)));
+    Remedy::new(RemedyTopic::Other, subject, steps)
         .because("the trash keeps it until you restore or destroy it".to_owned())
+}
+
+fn destroy(subject: &str) -> Step {
+    Action::Manual.step(format!("run `holdfast volume destroy {subject}`")).giving_up_data(true)
+}
+
+fn spared_copy(agent: &Agent, copy: &Resource) -> Remedy {
+    let subject = names((agent, copy)).join("/");
+    let restore = format!("if you need its data, run `holdfast volume restore {subject}`");
+    let steps = vec![Action::Manual.step(restore), destroy(&subject)];
+    let detail = "it is the last usable copy of a volume whose loss was confirmed";
+    Remedy::new(RemedyTopic::Other, subject, steps).because(detail.to_owned())
 }
 
 fn returned_copy(agent: &Agent, copy: &Resource) -> Remedy {
@@ -51,7 +72,7 @@ fn returned_copy(agent: &Agent, copy: &Resource) -> Remedy {
         "compare both; either destroy the newer volume and run `holdfast volume restore \
          {subject}`, or destroy this one"
     ));
-    let detail = "a volume with its id was created while its agent was gone, and may lack its data";
+    let detail = "another volume has its id, and may lack its data";
     Remedy::new(RemedyTopic::Other, subject, step).because(detail.to_owned())
 }
 
@@ -77,7 +98,9 @@ fn kept_copy(
         }
         SuccessorFault::Unavailable(holder) => {
             let repair = Action::Manual.step(format!("repair the copy on {}", name(holder)));
-            let condition = if view.state.level() >= level::LAST_COPIES {
+            let condition = if view.state.level() >= level::VOLUME_RECORDS {
+                "if that copy is lost for good, and once it is destroyed"
+            } else if view.state.level() >= level::LAST_COPIES {
                 "if that copy is lost for good, and within a day of destroying it"
             } else {
                 "if that copy is lost for good, first give the old one more time with `holdfast \
@@ -88,7 +111,7 @@ fn kept_copy(
             (format!("is unavailable on {}", name(holder)), repair, condition)
         }
         SuccessorFault::Gone => (
-            "was on an agent that is gone".to_owned(),
+            "is lost".to_owned(),
             Action::Manual.step("check whether a backup or another member has newer data"),
             Some("if none has"),
         ),

@@ -19,10 +19,10 @@ use resources::types::id::Seq;
 use schema::{HealRequest, HealResult, HealStep, Step, build};
 use serde_json::{Value, json};
 
-use crate::golden;
 use crate::world::backups::{RECOVER, cluster, policy, snapshot, succeed};
 use crate::world::copies::declare;
 use crate::world::{AGENT, World, agent, plain, rig};
+use crate::{golden, records};
 
 /// Three agents, and the state that a backup of the masters has or that its restore has lost.
 struct Script {
@@ -38,6 +38,7 @@ impl Script {
         let words = Vec::from_iter(rest.split(' '));
         let number = |at: usize| words[at].parse::<u32>().unwrap();
         let world = &mut self.world;
+        let mut output = Vec::new();
         match command {
             "doctor" => return doctor(world),
             "heal" => return heal(world, rest),
@@ -106,10 +107,10 @@ impl Script {
             }
             "rejoin" => world.rejoin(&self.other, number(0)),
             "rejoin-unstamped" => world.rejoin_unstamped(&self.other, number(0)),
-            _ => panic!("unknown command: {line}"),
+            _ => output = records::run(world, command, &words),
         }
         world.run_passes(12);
-        Vec::new()
+        output
     }
 }
 
@@ -139,7 +140,9 @@ fn describe(step: &Step) -> String {
 fn doctor(world: &World) -> Vec<String> {
     let (report, mut lines) = (world.report(), Vec::new());
     let remedies = report.remedies.iter().flatten();
-    for it in remedies.chain(&report.last_copies).chain(&report.kept_copies) {
+    let lists =
+        [&report.last_copies, &report.kept_copies, &report.lost_volumes, &report.declared_twice];
+    for it in remedies.chain(lists.into_iter().flatten()) {
         let head = format!("{} {}: {}", it.topic, it.subject, it.detail);
         lines.push(head.trim_end_matches([':', ' ']).to_owned());
         lines.extend(it.steps.iter().map(describe));

@@ -2,6 +2,7 @@
 //!
 //! - `leader.rs`: the facts that a leader would have
 //! - `lines.rs`: the commands of the golden scripts in `testscripts/`
+//! - `records.rs`: their commands for files, and for the records of volumes
 //! - `members.rs`: the steps after the loss of a member, and the way back from a replacement
 //! - `reasons.rs`: the steps in the status of a service
 //! - `absences.rs`: the kinds of absences
@@ -14,5 +15,6 @@ mod leader;
 mod lines;
 mod members;
 mod reasons;
+mod records;
 #[path = "../../../services/src/tests/world/mod.rs"]
 mod world;

@@ -115,7 +115,7 @@ impl State {
         }
         if !declaration.confirmed_losses.is_empty() {
             effects
-                .extend(draft.confirm_losses(|it| declaration.confirmed_losses.contains(&it.name)));
+                .extend(draft.confirm_losses(|it| declaration.confirmed_losses.contains(&it.uid)));
         }
         for (key, placement) in &declaration.placements {
             draft.set_placement(key, placement);

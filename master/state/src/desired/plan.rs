@@ -18,7 +18,7 @@ use super::{
 };
 use crate::State;
 use crate::operations::transactions::extended_stack;
-use crate::values::{SafeguardAction, VolumeName};
+use crate::values::{Loss, SafeguardAction, VolumeName};
 
 /// The inputs of a plan that the state lacks.
 #[derive(Clone, Copy)]
@@ -59,7 +59,7 @@ pub struct ItemPlan {
     pub placements: Vec<(PlacementKey, DeclaredPlacement)>,
     pub names_owners: bool,
     pub imports: Vec<(AgentId, VolumeName)>,
-    pub confirmed_losses: Vec<VolumeName>,
+    pub confirmed_losses: Vec<Loss>,
     /// The results of the item, and then of its volumes.
     pub reports: Vec<ItemReport>,
     /// Those of them that are not where the file places them. Their warnings have the reason.
@@ -99,7 +99,7 @@ impl Plan {
             declaration.placements.extend_from_slice(&item.placements);
             declaration.names_owners |= item.names_owners;
             declaration.imports.extend(item.imports.iter().cloned());
-            declaration.confirmed_losses.extend(item.confirmed_losses.iter().cloned());
+            declaration.confirmed_losses.extend(item.confirmed_losses.iter().map(|it| it.uid));
             reports.insert(item.position, &item.reports);
         }
         declaration.report.items = reports.into_values().flatten().cloned().collect();

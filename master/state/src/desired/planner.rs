@@ -207,8 +207,9 @@ impl<'a> Planner<'a> {
             (self.context.can_view)(&it.volume) && reserving_service(&it.volume).is_none()
         };
         let losses = Vec::from_iter(self.draft.losses_of(&name));
-        if self.context.allows_data_loss && !losses.is_empty() && losses.into_iter().all(is_own) {
-            self.step.confirmed_losses.push(name);
+        if self.context.allows_data_loss && !losses.is_empty() && losses.iter().all(|it| is_own(it))
+        {
+            self.step.confirmed_losses.extend(losses.into_iter().cloned());
             report.differences.push("its loss is confirmed".to_owned());
             report.change = ItemChange::Removed;
         }

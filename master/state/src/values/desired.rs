@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use resources::resource::Resource;
-use resources::types::id::{AgentId, OperationId};
+use resources::types::id::{AgentId, OperationId, VolumeUid};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ pub struct Declaration {
     pub imports: BTreeSet<(AgentId, VolumeName)>,
     /// The lost volumes that the file lists as absent.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub confirmed_losses: BTreeSet<VolumeName>,
+    pub confirmed_losses: BTreeSet<VolumeUid>,
 }
 
 /// The result of a declaration. The leader has worded it, and `apply` only copies those texts.

@@ -1,16 +1,18 @@
 //! The id and form of an instance's new volumes, and what its service knows about existing ones.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use resources::resource::{Disk, Persistence, Resource, VolumeMode, VolumeMount};
-use resources::types::id::VolumeId;
+use resources::types::id::{AgentId, VolumeId};
 
 use super::definition::{Definition, Volume};
 use super::holdings::{Holdings, last_serial, owner};
 use super::{Discarded, Service};
-use crate::command::Effect;
+use crate::command::backup::BackupCommand;
 use crate::command::service::ServiceAction;
-use crate::reservations::safeguards::volume_name;
+use crate::command::{CommandKind, Effect};
+use crate::reservations::safeguards::{VolumeName, volume_name};
 use crate::reservations::volumes::{CopyState, Loss};
 use crate::{Agent, State};
 
@@ -69,6 +71,22 @@ impl State {
             let checkpoint_id = agent.checkpoint_id.clone();
             it.discarded.contains(&Discarded { checkpoint_id, role, volume_id })
         })
+    }
+
+    pub(crate) fn discarded_volumes(&self, kind: &CommandKind) -> BTreeSet<(AgentId, VolumeName)> {
+        let named = if let CommandKind::Service(it) = kind { self.service(&it.name) } else { None };
+        let reaches_all = matches!(
+            kind,
+            CommandKind::Heal(_)
+                | CommandKind::Restore(_)
+                | CommandKind::Backup(BackupCommand::Start(_))
+        );
+        let services = named.into_iter().chain(self.services().take_while(|_| reaches_all));
+        let all = services.flat_map(|it| &it.discarded).filter_map(|it| {
+            let agent_id = self.agent_by_checkpoint(&it.checkpoint_id)?.id.clone();
+            Some((agent_id, (it.role.clone(), it.volume_id.clone())))
+        });
+        all.collect()
     }
 
     /// The copies of an instance's volume may have different ids.

@@ -21,7 +21,12 @@ use crate::reservations::safeguards::{
 };
 use crate::{Agent, Moment, State};
 
-type Agents = Trie<AgentId, Arc<Agent>>;
+/// What `review_volumes` compares with.
+pub(crate) struct Before {
+    agents: Trie<AgentId, Arc<Agent>>,
+    /// The volumes that wait for the trash, of the services that the command may change.
+    discarded: BTreeSet<(AgentId, VolumeName)>,
+}
 
 /// Returns the entries that only one of two versions of a map has.
 fn differing<'a, K: Ord, V: PartialEq>(
@@ -51,21 +56,10 @@ fn touched(kind: &CommandKind, old: Option<&Agent>, new: &Agent) -> BTreeSet<Vol
     locked.chain(unavailable).chain(changed).filter_map(volume_name).chain(names.cloned()).collect()
 }
 
-fn copy_change(agent: &Agent, (role, id): &VolumeName) -> Option<CopyChange> {
-    let volume = agent.total.find_volume(role, id)?;
-    Some(CopyChange {
-        agent_id: agent.id.clone(),
-        volume: volume.clone(),
-        uid: agent.uid_of(volume),
-        state: Some(agent.recorded_state(volume)),
-        awaits_import: agent.awaits_import(volume),
-    })
-}
-
 impl State {
     /// Keeps the agents for `review_volumes`. That makes the next write copy an agent, so the
     /// frequent commands that change volumes only by orders go without.
-    pub(crate) fn agents_before(&self, kind: &CommandKind) -> Option<Agents> {
+    pub(crate) fn before_review(&self, kind: &CommandKind) -> Option<Before> {
         let only_orders = matches!(
             kind,
             CommandKind::Operate { .. }
@@ -80,8 +74,10 @@ impl State {
                 | CommandKind::AcknowledgeTask { .. }
                 | CommandKind::AcknowledgeOperation { .. }
         );
-        (self.has_volume_records() && (!only_orders || self.may_be_outdated()))
-            .then(|| self.agents.by_id.clone())
+        (self.has_volume_records() && (!only_orders || self.may_be_outdated())).then(|| Before {
+            agents: self.agents.by_id.clone(),
+            discarded: self.discarded_in_reach(kind),
+        })
     }
 
     /// Brings the records up to date after a command, and appends their events to its effects.
@@ -89,7 +85,7 @@ impl State {
         &mut self,
         now: Moment,
         kind: &CommandKind,
-        before: Option<Agents>,
+        before: Option<Before>,
         effects: &mut Vec<Effect>,
     ) {
         if !self.has_volume_records() {
@@ -105,31 +101,65 @@ impl State {
             }
         }
         if let Some(before) = before {
-            let after = self.agents.by_id.clone();
-            // An agent that continues under a new id keeps its work directory.
-            let mut versions = BTreeMap::<_, (Option<&Agent>, Option<&Agent>)>::new();
-            for (old, new) in after.writes_since(&before) {
-                old.inspect(|it| versions.entry(&it.checkpoint_id).or_default().0 = Some(it));
-                new.inspect(|it| versions.entry(&it.checkpoint_id).or_default().1 = Some(it));
-            }
-            for (old, new) in versions.into_values() {
-                if let Some(new) = new {
-                    for name in touched(kind, old, new) {
-                        let key = (new.id.clone(), name);
-                        if !announced.contains(&key) {
-                            events.extend(self.safeguard_event(old, new, &key.1));
-                        }
-                        self.review_copy(now, (old, new), &key.1, &mut events);
-                    }
-                } else if let Some(old) = old {
-                    let lost = old.total.volumes();
-                    let lost =
-                        lost.filter_map(|it| self.loss_by(now, old, it, LossCause::AgentGone));
-                    events.extend(self.record_losses(lost.collect()));
-                }
-            }
+            self.review_agents(now, kind, (&before, &announced), &mut events);
         }
         effects.append(&mut events);
+    }
+
+    /// `announced` has the volumes whose safeguard has an event already.
+    fn review_agents(
+        &mut self,
+        now: Moment,
+        kind: &CommandKind,
+        (before, announced): (&Before, &BTreeSet<(AgentId, VolumeName)>),
+        events: &mut Vec<Effect>,
+    ) {
+        let (after, discarded) = (self.agents.by_id.clone(), self.discarded_in_reach(kind));
+        let flipped = BTreeSet::from_iter(discarded.symmetric_difference(&before.discarded));
+        let unwritten = flipped
+            .iter()
+            .map(|(id, _)| (before.agents.get(id).map(|it| &**it), after.get(id).map(|it| &**it)));
+        // An agent that continues under a new id keeps its work directory.
+        let mut versions = BTreeMap::<_, (Option<&Agent>, Option<&Agent>)>::new();
+        for (old, new) in after.writes_since(&before.agents).chain(unwritten) {
+            old.inspect(|it| versions.entry(&it.checkpoint_id).or_default().0 = Some(it));
+            new.inspect(|it| versions.entry(&it.checkpoint_id).or_default().1 = Some(it));
+        }
+        for (old, new) in versions.into_values() {
+            if let Some(new) = new {
+                let mut names = touched(kind, old, new);
+                names.extend(flipped.iter().filter(|it| it.0 == new.id).map(|it| it.1.clone()));
+                for key in names.into_iter().map(|name| (new.id.clone(), name)) {
+                    if !announced.contains(&key) {
+                        events.extend(self.safeguard_event(old, new, &key.1));
+                    }
+                    let mut earlier = old.and_then(|it| self.copy_change(it, &key.1));
+                    if let Some((old, it)) =
+                        old.zip(earlier.as_mut()).filter(|_| flipped.contains(&key))
+                    {
+                        let was_discarded = before.discarded.contains(&key);
+                        let own = old.recorded_state(&it.volume);
+                        it.state = Some(if was_discarded { CopyState::Trashed } else { own });
+                    }
+                    self.review_copy(now, (old, new), (&key.1, earlier), events);
+                }
+            } else if let Some(old) = old {
+                let lost = old.total.volumes();
+                let lost = lost.filter_map(|it| self.loss_by(now, old, it, LossCause::AgentGone));
+                events.extend(self.record_losses(lost.collect()));
+            }
+        }
+    }
+
+    fn copy_change(&self, agent: &Agent, (role, id): &VolumeName) -> Option<CopyChange> {
+        let volume = agent.total.find_volume(role, id)?;
+        Some(CopyChange {
+            agent_id: agent.id.clone(),
+            volume: volume.clone(),
+            uid: agent.uid_of(volume),
+            state: Some(self.recorded_state(agent, volume)),
+            awaits_import: agent.awaits_import(volume),
+        })
     }
 
     /// Returns the loss of a copy that has left the state without a DESTROY, if it was needed.
@@ -231,10 +261,9 @@ impl State {
         &mut self,
         now: Moment,
         (old, new): (Option<&Agent>, &Agent),
-        name: &VolumeName,
+        (name, earlier): (&VolumeName, Option<CopyChange>),
         events: &mut Vec<Effect>,
     ) -> Option<()> {
-        let earlier = old.and_then(|it| copy_change(it, name));
         // Only a registration or a reconciliation adds or removes a volume without an order.
         let Some(volume) = new.total.find_volume(&name.0, &name.1) else {
             new.ownership.tags.get(name)?;
@@ -250,7 +279,7 @@ impl State {
             let tag = stamped.map_or_else(|| new.first_tag(name), |uid| Tag::of_copy(uid, None));
             self.agent_mut(&new.id)?.ownership.tags.insert(name.clone(), tag);
         }
-        let change = copy_change(self.agent(&new.id)?, name)?;
+        let change = self.copy_change(self.agent(&new.id)?, name)?;
         let facts = |it: &CopyChange| (it.uid, it.state, it.awaits_import);
         if earlier.as_ref().is_some_and(|it| facts(it) == facts(&change)) {
             return None;
@@ -339,7 +368,7 @@ impl State {
             return Some(vec![Effect::Change(Change::CopyChanged(Box::new(change)))]);
         }
         exists.then(|| agent.ownership.tags.insert(key.0.clone(), tag))?;
-        let change = copy_change(agent, &key.0)?;
+        let change = self.copy_change(self.agent(&record.agent_id)?, &key.0)?;
         let change = Effect::Change(Change::CopyChanged(Box::new(change)));
         let is_own = self.loss_of(volume, uid).is_some_and(|it| it.agent_id == record.agent_id);
         let cleared =

@@ -112,12 +112,12 @@ impl State {
     }
 
     /// Returns the volumes of an agent whose data no other agent has, unless it was given up. A
-    /// copy that awaits an operator's choice counts.
+    /// copy counts that awaits an operator's choice, or whose successor cannot be used.
     #[must_use]
     pub fn only_copies<'a>(&self, agent: &'a Agent) -> Vec<&'a Resource> {
         let is_only = |volume: &&Resource| {
             if self.recorded_state(agent, volume).is_given_up() {
-                self.is_set_aside(agent, volume) || self.is_last_copy(agent, volume)
+                agent.has_all_data(volume) && !self.is_spare(agent, volume)
             } else {
                 !self.has_instance_left(agent, volume)
             }

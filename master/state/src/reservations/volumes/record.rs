@@ -60,6 +60,13 @@ impl VolumeCopy<'_> {
         self.agent.has_all_data(self.volume)
     }
 
+    /// Returns whether a move has left it in the trash, from where `volume restore` takes it.
+    #[must_use]
+    pub fn is_left_by_move(&self) -> bool {
+        let mut locks = self.agent.ownership.locks.values();
+        locks.any(|it| it.moved_to().is_some() && it.covers(self.volume))
+    }
+
     /// Orders copies by the age of their data.
     pub(super) fn freshness(&self) -> impl Ord + use<> {
         let is_kept = !self.state.is_given_up();

@@ -1,0 +1,96 @@
+//! The ways back for a volume that is lost: the newest data first, and an empty start last.
+
+use master_leader::state::reservations::volumes::{User, VolumeCopy, VolumeRecord};
+use resources::types::time::Timestamp;
+use schema::{Action, Loss, Remedy, RemedyTopic, Step};
+
+use super::copies::names;
+use super::{Adviser, REMEDIES_MAX};
+use crate::faults::returns;
+
+/// Returns the remedies for the lost volumes that have no old copy.
+pub(crate) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
+    let state = &*adviser.view.state;
+    let losses =
+        state.losses().filter(|it| !state.is_restore_open() && adviser.viewer.can_view(&it.volume));
+    // A framework replaces its volumes itself, unless somebody has a backup to offer.
+    let losses = losses.filter(|it| {
+        it.saved_at.is_some() || it.creator.as_ref().is_none_or(|id| state.framework(id).is_none())
+    });
+    // Each record visits every agent.
+    let remedies = losses.take(10 * REMEDIES_MAX).filter_map(|loss| {
+        let record = state.record_of_loss(loss);
+        let is_listed = matches!(record.user, Some(User::Instance(_)))
+            || record.copies.iter().any(|it| state.is_last_copy(it.agent, it.volume));
+        let subject = format!("{}/{}", loss.name.0, loss.name.1);
+        let detail = format!("volume {subject} is lost: it {loss}");
+        let steps = || ways_back(adviser, &record, None);
+        (!is_listed).then(|| Remedy::new(RemedyTopic::Other, subject, steps()).because(detail))
+    });
+    remedies.take(REMEDIES_MAX).collect()
+}
+
+/// Returns a step that loses the writes after a time, if that is known.
+pub(super) fn losing_writes(step: Step, since: Option<Timestamp>) -> Step {
+    let mut step = step.giving_up_data(true).losing(Loss::Writes);
+    step.loses_since = since.map(|it| it.since(Timestamp::default()).as_secs());
+    step
+}
+
+/// Returns the steps for a lost volume outside services. Only the newest data gets a command,
+/// because a script may run any command.
+pub(super) fn ways_back(
+    adviser: &Adviser<'_>,
+    record: &VolumeRecord<'_>,
+    old: Option<&VolumeCopy<'_>>,
+) -> Vec<Step> {
+    let state = &*adviser.view.state;
+    let gone = record.loss.and_then(|it| state.gone_agent_by_checkpoint(&it.checkpoint_id));
+    let gone = gone.filter(|it| adviser.facts.returned.contains(&it.checkpoint_id));
+    let mut steps = Vec::from_iter(gone.map(returns::adopt));
+    let waiting = record.copies.iter().find(|it| it.awaits_import);
+    let is_backup_newer = record.saved_at > old.and_then(|it| it.replaced_at);
+    let backup = backup(record, waiting);
+    let old = old.map(|it| old_copy(it, gone.is_none() && waiting.is_none() && !is_backup_newer));
+    if is_backup_newer || waiting.is_some() || record.saved_at.is_none() {
+        steps.extend([backup].into_iter().chain(old));
+    } else {
+        steps.extend(old.into_iter().chain([backup]));
+    }
+    steps.extend(record.loss.map(|loss| {
+        let text = format!(
+            "accept the loss with `holdfast volume forget {}`; a file then creates it empty",
+            loss.uid
+        );
+        Action::Manual.step(text).giving_up_data(true)
+    }));
+    steps
+}
+
+fn backup(record: &VolumeRecord<'_>, waiting: Option<&VolumeCopy<'_>>) -> Step {
+    let text = if let Some(copy) = waiting {
+        let name = names((copy.agent, copy.volume)).join("/");
+        format!("finish the import into {name}, by repeating its restore")
+    } else if let Some(loss) = record.loss {
+        let (role, id) = &loss.name;
+        let command =
+            format!("holdfast-volume-backup restore {role} {} NEW_AGENT {id}", loss.agent_id);
+        match record.saved_at {
+            Some(_) => format!("restore its last backup with `{command}`"),
+            None => format!("if it has a backup, restore that, as with `{command}`"),
+        }
+    } else {
+        "if it has a newer backup, restore that; see docs/backups/volume-backups.md".to_owned()
+    };
+    losing_writes(Action::Manual.step(text), record.saved_at)
+}
+
+fn old_copy(copy: &VolumeCopy<'_>, is_best: bool) -> Step {
+    let [agent, role, volume] = names((copy.agent, copy.volume));
+    let text = "go back to the old copy, without the writes since";
+    let mut step = Action::RestoreVolume { agent, role, volume }.step(text);
+    if let Some(command) = step.command.as_ref().filter(|_| !is_best || !copy.is_available) {
+        step = Action::Manual.step(format!("{text}, with `{command}`"));
+    }
+    losing_writes(step, copy.replaced_at)
+}
