@@ -80,7 +80,7 @@ pub struct VolumeCopy {
     pub agent_id: String,
     /// The agent's host name.
     pub hostname: String,
-    /// `current`, `filling`, `superseded`, `trashed`, `in_doubt` or `lost`. New versions add states.
+    /// `current`, `filling`, `superseded`, `trashed`, `in_doubt` or `lost`. New versions add more.
     #[schema(value_type = String)]
     pub state: VolumeCopyState,
     /// Whether its directory is missing or was replaced.
