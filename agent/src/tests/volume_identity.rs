@@ -96,7 +96,7 @@ fn uid_comes_from_the_create_or_else_the_first_launch() {
         assert_eq!(reported_uid(&mut agent), Some(expected));
         assert!(agent.unavailable().is_empty() && agent.failures().is_empty());
         let text = fs::read_to_string(stamp_file(&fixture)).unwrap();
-        assert!(text.contains(&format!(r#""uid":{expected}"#)), "{text}");
+        assert!(text.contains(&format!(r#""uid":"{expected:016x}""#)), "{text}");
     }
 }
 
@@ -105,7 +105,7 @@ fn directory_with_another_uid_is_unavailable_and_never_removed() {
     for (is_noticed, is_job) in [(true, false), (true, true), (false, false), (false, true)] {
         let (mut fixture, mut agent) = with_volume(Some(7), None);
         let text = fs::read_to_string(stamp_file(&fixture)).unwrap();
-        let other = text.replace(r#""uid":7"#, r#""uid":9"#);
+        let other = text.replace(r#""uid":"0000000000000007""#, r#""uid":"0000000000000009""#);
         fs::write(stamp_file(&fixture), &other).unwrap();
         if is_noticed {
             agent.check_volumes();

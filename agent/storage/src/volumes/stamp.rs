@@ -56,8 +56,28 @@ pub(super) struct Stamp {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) limit: Option<Limit>,
     /// The volume's identity, if the agent knew it when it wrote the stamp.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "uid_as_text")]
     pub(super) uid: Option<VolumeUid>,
+}
+
+/// Stores a uid as lists show it, so that an operator can compare the two.
+mod uid_as_text {
+    use resources::types::id::VolumeUid;
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(
+        uid: &Option<VolumeUid>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        uid.map(|it| it.to_string()).serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<VolumeUid>, D::Error> {
+        let text = Option::<String>::deserialize(deserializer)?;
+        text.map(|it| it.parse().map_err(de::Error::custom)).transpose()
+    }
 }
 
 /// Contents of a stamp file.
