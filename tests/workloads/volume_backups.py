@@ -1,10 +1,12 @@
 """Backs up the example framework's volume under writes, loses its machine, and follows the runbook.
 
 The framework runs throughout. Its journal fails the test if a task ever starts on an empty volume.
+A declared volume then loses its directory, and is restored after an empty one has taken its name.
 """
 
 import json
 import re
+import shutil
 import sys
 from pathlib import Path
 from typing import Any
@@ -20,12 +22,24 @@ from soak.journal import ROLLBACK
 PAGE = "backups/volume-backups.md"
 UNIT = "holdfast-volume-backup@ledger"
 (RUNBOOK,) = blocks(f"{PAGE}#A machine is lost")
+(DISK_RUNBOOK,) = blocks(f"{PAGE}#A disk is lost")
 ENVIRONMENT = RUNBOOK.splitlines()[0]
+SAVE_SHOP = f"{ENVIRONMENT}; KEEP='--keep-last 1' holdfast-volume-backup save shop"
 
 
-def archives() -> list[str]:
-    found = json.loads(run(None, f"{ENVIRONMENT}; restic snapshots --json"))
-    return [it["id"] for it in found if it["paths"][0].endswith(".tar")]
+def archives(role: str = "ledger") -> list[dict[str, Any]]:
+    found = json.loads(run(None, f"{ENVIRONMENT}; restic snapshots --json --tag role={role}"))
+    return [it for it in found if it["paths"][0].endswith(".tar")]
+
+
+def shop() -> dict[str, Any]:
+    """Returns the volume `orders`."""
+    return next(it for it in query("volume list --field role=shop") if it["id"] == "orders")
+
+
+def in_orders(script: str) -> str:
+    flags = "--volume orders --user nobody --cpus 0.1 --pending-timeout 60s"
+    return run(None, f"holdfast run {flags} -- sh -ec 'cd orders; {script}'")
 
 
 def break_off(program: str, pattern: str, script: str) -> str:
@@ -79,6 +93,8 @@ class VolumeBackups(SharedHost):
         log = Path(f"{self.masters[0]}-{UNIT}.log").read_text()
         require("whole export" not in log, log)
         self.good, self.before = archives(), declared()
+        self.uid = query("volume list")[0]["uid"]
+        require(all(f"uid={self.uid}" in it["tags"] for it in self.good), self.good)
 
     def lose_the_machine(self) -> None:
         save = f"{ENVIRONMENT}\nholdfast-volume-backup save ledger"
@@ -115,16 +131,50 @@ class VolumeBackups(SharedHost):
         require(len(rows) >= self.saved_rows, f"{len(rows)} of {self.saved_rows} rows are back")
         print(f"{len(rows)} rows are back; {self.saved_rows} were written before the backup")
         require(declared() == [it | {"agent": self.ids["S1"]} for it in self.before], declared())
+        require(query("volume list")[0]["uid"] == self.uid, "the restored volume has another uid")
         require("already has its data" in run(None, script), "a repeat has imported again")
         require(self.run_unit() == 0, "the timer does not follow the volume")
         self.ledger.check()
+
+    def age_out_a_backup_without_a_uid(self) -> None:
+        orders = {"id": "orders", "size": "16MiB"}
+        item = {"name": "shop", "role": "shop", "resources": {"cpus": 0.1}, "volumes": [orders]}
+        Path("shop.json").write_text(json.dumps({"reservations": [item]}))
+        holdfast("apply -f shop.json --wait")
+        # `more` stays unchanged, and makes the volume hold more than its size.
+        in_orders("echo old > rows; yes | head -c 17M > more")
+        flags = f"--tag role=shop --host {self.ids['S1']} --stdin-filename shop%2Forders.tar"
+        export = "holdfast volume export orders -f -"
+        run(None, f"{ENVIRONMENT}; restic backup {flags} --stdin-from-command -- {export}")
+        in_orders("echo precious > rows")
+        run(None, SAVE_SHOP)
+        (self.last,) = archives("shop")
+        require(f"uid={shop()['uid']}" in self.last["tags"], self.last)
+
+    def lose_the_disk(self) -> None:
+        shutil.rmtree(f"/run/hosts/{self.spare}{WORK_DIR}/volumes/roles/shop/orders")
+        until(lambda: require(shop()["unavailable"], "the volume is available"))
+        script = DISK_RUNBOOK.replace("ledger/ledger", "shop/orders").replace("S0", self.ids["S1"])
+        destroy, restore = script.splitlines()
+        restore = restore.replace("ledger", "shop", 1).replace("ledger", "orders")
+        refused = run(None, f"{ENVIRONMENT}; ! {restore} 2>&1")
+        require("--force" in refused and "agent gone" not in refused, refused)
+        run(None, destroy)
+        run(None, SAVE_SHOP)
+        holdfast("apply -f shop.json --allow-data-loss --wait")
+        run(None, SAVE_SHOP)
+        require(self.last in archives("shop"), "the empty volume has displaced the backup")
+        holdfast("volume destroy orders --yes --wait")
+        require("was grown" in run(None, f"{ENVIRONMENT}; {restore} 2>&1"), "no warning")
+        require(in_orders("cat rows").split() == ["precious"], "another backup was restored")
 
 
 def main(folder: str) -> None:
     enter(folder)
     it = VolumeBackups(WORK_DIR)
     loss = it.lose_the_machine, it.interrupt_the_restore, it.restore
-    run_steps("volume-backups", it.start, it.back_up, *loss)
+    disk = it.age_out_a_backup_without_a_uid, it.lose_the_disk
+    run_steps("volume-backups", it.start, it.back_up, *loss, *disk)
 
 
 if __name__ == "__main__":
