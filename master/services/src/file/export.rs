@@ -106,6 +106,7 @@ impl Site<'_> {
         let mount = part.disk.as_ref().and_then(|it| it.volume.as_ref());
         volume.path = mount.map(|it| it.container_path.clone()).filter(|it| *it != volume.id);
         volume.shared = part.shared.then_some(true);
+        volume.await_import = self.agent.awaits_import(part);
         volume.disk = disk(self.state.declared_placement(self.stack, Some(id)), &[part]);
         volume.principal =
             (part.creator() != self.top.principal.as_ref()).then(|| owner(part.creator()));

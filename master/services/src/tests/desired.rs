@@ -427,5 +427,6 @@ fn only_a_complete_stamp_of_the_new_volume_ends_its_wait_for_an_import() {
         });
         rig.check(&file, "Unchanged");
         assert_eq!(is_withheld(&rig), waits, "{contents:?} {used_seq}");
+        assert_eq!(rig.export().contains("await_import"), waits);
     }
 }
