@@ -226,6 +226,18 @@ impl State {
         self.volumes_labelled_like(volume)
     }
 
+    /// Returns whether a volume has the labels of an instance.
+    pub(crate) fn is_instance_volume(volume: &Resource) -> bool {
+        owner(volume).is_some()
+    }
+
+    /// Returns the name of a volume, without the serial number that those of instances may have.
+    pub(crate) fn stable_name(volume: &Resource) -> Option<VolumeName> {
+        let (role, id) = volume_name(volume)?;
+        let stem = split_serial(volume).filter(|_| Self::is_instance_volume(volume));
+        Some((role, stem.and_then(|it| VolumeId::parse(it.0).ok()).unwrap_or(id)))
+    }
+
     /// Returns the name of the instance that has made or borrowed a volume.
     pub(crate) fn instance_using(&self, volume: &Resource) -> Option<String> {
         let user = self.user_of(volume)?;
@@ -250,18 +262,6 @@ impl State {
 /// Returns the name of the service that a resource is reserved for, if any.
 pub(crate) fn reserving_service(resource: &Resource) -> Option<&str> {
     service_label(resource)
-}
-
-/// Returns whether a volume has the labels of an instance.
-pub(crate) fn is_instance_volume(volume: &Resource) -> bool {
-    owner(volume).is_some()
-}
-
-/// Returns the name of a volume, without the serial number that those of instances may have.
-pub(crate) fn stable_name(volume: &Resource) -> Option<VolumeName> {
-    let (role, id) = volume_name(volume)?;
-    let stem = split_serial(volume).filter(|_| is_instance_volume(volume));
-    Some((role, stem.and_then(|it| VolumeId::parse(it.0).ok()).unwrap_or(id)))
 }
 
 /// Desired states. A file must leave the resources of services and jobs alone.

@@ -131,8 +131,12 @@ fn split_reservations(facts: &Facts<'_>) -> Vec<Remedy> {
 /// name for several agents, but such replicas all have amounts, or all have the same volumes.
 fn repair<'a>(sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, String)> {
     let holders = || sites.iter().filter(|(_, it)| !it.volumes.is_empty());
-    let (&home, best) = holders().max_by_key(|(_, it)| (it.has_amounts(), it.volumes.len()))?;
-    if let Some((&id, rest)) = sites.iter().find(|(_, it)| it.volumes.is_empty()) {
+    let (&home, best) = sites
+        .iter()
+        .max_by_key(|(_, it)| (!it.volumes.is_empty(), it.has_amounts(), it.volumes.len()))?;
+    let is_rest =
+        |it: &Site<'_>| it.volumes.is_empty() && (!best.volumes.is_empty() || !it.has_amounts());
+    if let Some((&id, rest)) = sites.iter().find(|(id, it)| **id != home && is_rest(it)) {
         let rest = reservation_id(id, &rest.plain.first()?.reservations);
         return Some((
             home,

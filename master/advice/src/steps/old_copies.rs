@@ -1,11 +1,13 @@
 //! The way back of an instance to the copy from before its move, once its current copy is lost.
 
+use std::collections::BTreeSet;
+
 use master_leader::state::command::{CommandKind, level};
 use master_leader::state::reservations::safeguards::SafeguardAction;
 use master_leader::state::reservations::volumes::{CopyState, VolumeCopy};
 use master_services::instance::Context;
 use resources::resource::Resource;
-use resources::types::id::VolumeId;
+use resources::types::id::{AgentId, VolumeId};
 use schema::{Action, Step};
 
 use super::copies::names;
@@ -41,11 +43,30 @@ impl<'a> ServiceScope<'a> {
         let goal = format!("go back to {name}, without the writes since its move");
         let manual = || {
             Action::Manual.step(format!(
-                "{goal}: remove its lost agent or volumes, and run `holdfast volume restore {name}`"
+                "{goal}: remove its lost agent or all its volumes there, and take each old copy back as \
+                 with `holdfast volume restore {name}`"
             ))
         };
         let step = is_best.then(|| self.step_back(index, copy, &goal)).flatten();
         losing_writes(step.unwrap_or_else(manual), copy.replaced_at)
+    }
+
+    /// Returns the step for an instance that has different volumes on two agents, as after the return
+    /// of only one old copy. Two copies of one volume have a remedy of their own.
+    pub(super) fn join_homes(&self, index: u32, agents: [&AgentId; 2]) -> Option<Step> {
+        let Context { state, service, holdings, .. } = *self.context;
+        let sites = service.sites(holdings, index).into_iter();
+        let sites = sites.filter(|it| agents.contains(&&it.agent_id));
+        let mut names = sites.flat_map(|it| service.volumes(state, it)).map(|(name, _)| name);
+        let mut seen = BTreeSet::new();
+        names.all(|name| seen.insert(name)).then(|| {
+            let [one, other] = agents;
+            let text = format!(
+                "it needs all its volumes on {one} or on {other}: export and destroy those on one \
+                 agent, and take their old copies on the other back with `holdfast volume restore`"
+            );
+            losing_writes(Action::Manual.step(text), None)
+        })
     }
 
     fn step_back(&self, index: u32, copy: &VolumeCopy<'_>, goal: &str) -> Option<Step> {

@@ -22,6 +22,7 @@ use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 use schema::{Action, Loss, Step};
 
+use super::losses::losing_writes;
 use super::prevented;
 use super::service::{ServiceScope, explained};
 use crate::manual::{await_agent, bring_back, follow_restore};
@@ -335,7 +336,7 @@ impl ServiceScope<'_> {
             self.name(index)
         );
         ((self.context.is_connected)(&agent.id) && !self.is_member(index))
-            .then(|| Action::Manual.step(text))
+            .then(|| losing_writes(Action::Manual.step(text), None))
     }
 
     /// Returns the steps for a job that cannot stop its instance, whose agent is lost.
@@ -349,9 +350,9 @@ impl ServiceScope<'_> {
             job.id
         );
         let wait = self.awaited(index).map(|it| await_agent(self.context.state, it));
-        self.context
-            .is_absent(id)
-            .then(|| [first, wait.unwrap_or_else(|| Action::Manual.step(text))])
+        self.context.is_absent(id).then(|| {
+            [first, wait.unwrap_or_else(|| Action::Manual.step(text).giving_up_data(true))]
+        })
     }
 
     /// Names a copy that a move or restore has left. Only an operator can tell what it is worth.

@@ -124,6 +124,9 @@ impl ServiceScope<'_> {
             Reason::Backoff | Reason::Unready(_) if service.has_untried_copy(index) => {
                 Vec::from_iter(self.replaced_copy(index))
             }
+            Reason::SeveralHomes(one, other) => {
+                Vec::from_iter(self.join_homes(index, [one, other]))
+            }
             Reason::Spread(_) => vec![move_away()],
             Reason::Held(_) if state.is_restore_open() => vec![follow_restore()],
             Reason::Held(StartHold::LeftCopy(_, id, volume)) => self.left_copy(index, id, volume),

@@ -83,6 +83,10 @@ pub(crate) fn run(world: &mut World, command: &str, words: &[&str]) -> Vec<Strin
             let uid = words.get(2).map_or(own, |it| it.parse().unwrap());
             CommandKind::Volume(VolumeCommand::NoteBackup { agent_id, volume, uid })
         }
+        "import" => CommandKind::Volume(VolumeCommand::NoteImport {
+            agent_id: agent(number(0)),
+            volume: name(words[1]),
+        }),
         "forget" => {
             let volume = name(words[0]);
             let uid = world.state.losses_of(&volume).next().map_or(VolumeUid(0), |it| it.uid);

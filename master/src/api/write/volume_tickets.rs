@@ -20,6 +20,7 @@ use crate::api::request::{ApiRequest, audit_buffer};
 use crate::auth::Action;
 use crate::leader::{Consistency, Request};
 use crate::state::command::audit::Subject;
+use crate::state::command::{CommandKind, VolumeCommand};
 
 const TICKET: HeaderName = HeaderName::from_static("holdfast-ticket");
 const PARAMETERS: [&str; 4] = ["agent_id", "role", "id", "access"];
@@ -52,11 +53,25 @@ pub(crate) async fn issue(app: &App, request: &ApiRequest) -> Result<Response, A
     let record = audit_buffer::started(request, call, Some(subject));
     app.check_level(record.required_level())?;
     call_leader(app, request, || app.handle.execute(Request::internal(record.clone()))).await?;
+    if grant.is_import {
+        note_import(app, request, &grant).await?;
+    }
     let ticket = app.tickets.issue(grant, Instant::now()).ok_or(ApiError::Overloaded {
         reason: "too many unused volume tickets",
         retry_after: Duration::from_secs(10),
     })?;
     respond::json(request, &VolumeTicket { ticket })
+}
+
+/// Tells the state that a volume gets data, so that its loss would need a confirmation.
+async fn note_import(app: &App, request: &ApiRequest, grant: &Grant) -> Result<(), ApiError> {
+    let (agent_id, volume) = (grant.agent_id.clone(), (grant.role.clone(), grant.id.clone()));
+    let view = app.view(request, Consistency::Linearizable).await?;
+    if view.state.agent(&agent_id).is_some_and(|it| it.is_unused_volume(&volume)) {
+        let note = CommandKind::Volume(VolumeCommand::NoteImport { agent_id, volume });
+        call_leader(app, request, || app.handle.execute(Request::internal(note.clone()))).await?;
+    }
+    Ok(())
 }
 
 /// Handles `POST /api/v1/volume-tickets/redeem`. The ticket is the only credential.

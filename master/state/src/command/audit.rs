@@ -107,6 +107,7 @@ impl CommandKind {
         match self {
             Self::Service(command) => command.is_request(),
             Self::Move(command) => command.is_request(),
+            Self::Volume(command) => !matches!(command, super::VolumeCommand::NoteImport { .. }),
             Self::Backup(command) => command.is_request(),
             Self::Drill(command) => !matches!(command.step, DrillStep::Renew | DrillStep::Expire),
             Self::RegisterAgent(_)
@@ -122,7 +123,6 @@ impl CommandKind {
             | Self::Declare { .. }
             | Self::Reconcile { .. }
             | Self::Restore(_)
-            | Self::Volume(_)
             | Self::Subscribe { .. }
             | Self::UpdateFramework { .. }
             | Self::Accept { .. }

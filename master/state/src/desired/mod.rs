@@ -106,6 +106,7 @@ impl State {
         for (agent_id, name) in &declaration.imports {
             if let Some((old, agent)) = self.agent(agent_id).zip(draft.agent_mut(agent_id)) {
                 agent.ownership.imports.insert_mut(name.clone(), old.next_seq);
+                agent.note_used(name);
             }
             draft.continue_lost(agent_id, name);
         }

@@ -145,6 +145,13 @@ pub enum VolumeCommand {
         /// The command is refused if another volume has taken that name.
         uid: VolumeUid,
     },
+    /// Record that an import is about to give a volume data.
+    NoteImport {
+        /// The agent that has the volume.
+        agent_id: AgentId,
+        /// Its role and id.
+        volume: VolumeName,
+    },
 }
 
 impl fmt::Display for VolumeCommand {
@@ -155,6 +162,9 @@ impl fmt::Display for VolumeCommand {
             }
             Self::NoteBackup { agent_id, volume: (role, id), uid } => {
                 write!(f, "note-backup {agent_id} {role}/{id} {uid}")
+            }
+            Self::NoteImport { agent_id, volume: (role, id) } => {
+                write!(f, "note-import {agent_id} {role}/{id}")
             }
         }
     }

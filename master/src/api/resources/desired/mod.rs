@@ -312,6 +312,11 @@ impl Call<'_> {
             let destroy = (agent_id.clone(), Operation::Destroy { volumes: vec![volume.clone()] });
             admission::operation(self.app, self.request, RunMode::Real, &destroy).await?;
         }
+        let (authorizer, caller) = (&self.app.config.authorizer, self.request.principal.as_ref());
+        for loss in &item.confirmed_losses {
+            let destroy = Operation::Destroy { volumes: vec![loss.volume.clone()] };
+            authorizer.operation(caller, &destroy, |it| Some(it.creator().cloned()))?;
+        }
         Ok(())
     }
 

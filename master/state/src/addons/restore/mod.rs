@@ -101,6 +101,8 @@ impl State {
         for old in backup.agents() {
             let Some(agent) = self.agent_mut(&old.id) else { continue };
             agent.await_return(HoldCause::Restore);
+            // Tasks may have used them after the backup.
+            old.total.volumes().filter_map(volume_name).for_each(|name| agent.note_used(&name));
             // A recorded difference is outdated too, so the agent must send its total again.
             if agent.status != AgentStatus::Registered {
                 agent.status = AgentStatus::diverged();

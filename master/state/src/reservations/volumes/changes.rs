@@ -13,7 +13,6 @@ use resources::types::id::{AgentId, VolumeUid};
 use super::tags::{Destroyed, Ending, Tag};
 use super::{CopyChange, CopyState, Loss, LossCause};
 use crate::command::{Change, CommandKind, Effect};
-use crate::hooks::{is_instance_volume, stable_name};
 use crate::operations::{OperationRecord, OperationState};
 use crate::reservations::ownership::locks::Lock;
 use crate::reservations::safeguards::{
@@ -308,7 +307,7 @@ impl State {
         self.agent_mut(agent_id)?.edit_history(&volume_name(volume)?, |it| it.replaced_at = None);
         if let Some(saved_at) =
             self.loss_of(volume, uid).filter(|_| is_filled).map(|it| it.saved_at)
-            && !is_instance_volume(volume)
+            && !Self::is_instance_volume(volume)
         {
             // An old copy may have writes that the backup lacks, so only an operator may choose.
             self.edit_copies(uid, volume, |agent, copy, _| {
@@ -317,9 +316,10 @@ impl State {
                 }
             });
         }
-        let name = stable_name(volume)?;
+        let name = Self::stable_name(volume)?;
         // An instance has one volume of each name, whereas a framework may have many.
-        let ended = self.losses_of(&name).filter(|it| it.uid == uid || is_instance_volume(volume));
+        let ended =
+            self.losses_of(&name).filter(|it| it.uid == uid || Self::is_instance_volume(volume));
         let ended = Vec::from_iter(ended.map(|it| it.uid));
         Some(ended.into_iter().filter_map(|uid| self.clear_loss(&name, uid)).collect())
     }
@@ -372,7 +372,7 @@ impl State {
         let change = Effect::Change(Change::CopyChanged(Box::new(change)));
         let is_own = self.loss_of(volume, uid).is_some_and(|it| it.agent_id == record.agent_id);
         let cleared =
-            stable_name(volume).filter(|_| is_own).and_then(|it| self.clear_loss(&it, uid));
+            Self::stable_name(volume).filter(|_| is_own).and_then(|it| self.clear_loss(&it, uid));
         Some([change].into_iter().chain(cleared).collect())
     }
 }

@@ -10,7 +10,6 @@ use crate::agents::{Agent, AgentStatus};
 use crate::command::moves::MoveRequest;
 use crate::command::rejection::ReconcileRefusal;
 use crate::command::{Code, Rejection, level};
-use crate::hooks::is_instance_volume;
 use crate::reservations::ownership::locks::Lock;
 use crate::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
 
@@ -132,14 +131,21 @@ impl State {
         let agents = self.agent(&request.source).zip(self.agent(&request.target));
         let Some((source, target)) = agents else { return Vec::new() };
         let moved = Self::resources_of_move(source, request);
-        let left = target.ownership.locks.values();
-        let left = left.filter(|lock| lock.moved_to() == Some(&source.checkpoint_id));
+        let left = target.ownership.locks.values().filter(|lock| {
+            // A lock names one agent, although its volumes may have gone separate ways since.
+            lock.moved_to()
+                .is_some_and(|it| *it == source.checkpoint_id || self.has_volume_records())
+        });
         let names = left.flat_map(Lock::volumes).filter_map(volume_name);
         let copies = names.filter_map(|(role, id)| target.total.find_volume(&role, &id));
         // A later volume of the same name inherits nothing, not even the room of an old copy.
         let is_moved = |old: &&Resource| {
             let mut named = moved.iter().filter(|it| volume_name(it) == volume_name(old));
-            named.any(|it| source.uid_of(it) == target.uid_of(old) || self.is_spare(target, old))
+            let is_own = |it: &Resource| source.uid_of(it) == target.uid_of(old);
+            // The old copies of a deleted volume have lost this mark.
+            let is_deleted =
+                || target.history(old).replaced_at.is_none() && target.history(old).is_copied;
+            !self.is_set_aside(target, old) && named.any(|it| is_own(it) || is_deleted())
         };
         copies.filter(is_moved).collect()
     }
@@ -161,11 +167,15 @@ impl State {
                 locks.find_map(Lock::moved_to).and_then(|it| self.agent_by_checkpoint(it));
             let Some((holder, (role, id))) = current.zip(volume_name(volume)) else { return false };
             // The copy of an instance's volume may have another id, but it has the same labels.
-            let is_labelled = self.level >= level::DISRUPTION_BUDGET && is_instance_volume(volume);
+            let is_labelled =
+                self.level >= level::DISRUPTION_BUDGET && Self::is_instance_volume(volume);
             let labelled = holder.total.volumes().take_while(|_| is_labelled);
             let labelled = labelled.filter(|it| it.reservations == volume.reservations);
             let mut named = labelled.chain(holder.total.find_volume(&role, &id));
-            named.any(|it| holder.uid_of(it) == agent.uid_of(volume))
+            named.any(|it| {
+                holder.uid_of(it) == agent.uid_of(volume)
+                    && holder.history(it).replaced_at.is_none()
+            })
         };
         let moved = volumes.iter().filter(has_current_copy).cloned().collect();
         agent.reject_guarded(SafeguardKind::Moved, moved)?;
@@ -187,7 +197,8 @@ impl State {
 
 impl Agent {
     /// Returns whether the state of a copy lets the trash destroy it.
-    fn is_destroyable(&self, name: &VolumeName) -> bool {
+    #[must_use]
+    pub fn is_destroyable(&self, name: &VolumeName) -> bool {
         match self.total.find_volume(&name.0, &name.1).map(|volume| self.copy_state(volume)) {
             // The data of an unavailable volume may be on a disk that is only unmounted.
             Some(CopyState::Trashed) | None => {
@@ -211,7 +222,7 @@ impl Agent {
             // Volumes outside services may share an id by chance.
             CopyState::InDoubt(
                 Doubt::Diverged | Doubt::Flawed(_) | Doubt::Unusable | Doubt::Deferred,
-            ) => is_instance_volume(volume),
+            ) => State::is_instance_volume(volume),
             // The lock of its job rejects it below, as it does a source.
             CopyState::Filling => false,
             CopyState::Trashed | CopyState::Superseded | CopyState::Lost | CopyState::Current => {

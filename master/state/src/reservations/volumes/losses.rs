@@ -10,7 +10,6 @@ use resources::types::id::{AgentId, FrameworkId, VolumeUid};
 use super::tags::Tag;
 use super::{Loss, LossCause};
 use crate::command::{Change, Code, Effect, Rejection, Response, VolumeCommand, limits};
-use crate::hooks::stable_name;
 use crate::reservations::safeguards::VolumeName;
 use crate::{Agent, Moment, State};
 
@@ -27,7 +26,7 @@ impl Agent {
     ) -> Option<Loss> {
         Some(Loss {
             uid: tag.uid,
-            name: stable_name(volume)?,
+            name: State::stable_name(volume)?,
             volume: volume.clone(),
             agent_id: self.id.clone(),
             checkpoint_id: self.checkpoint_id.clone(),
@@ -53,12 +52,12 @@ impl State {
     }
 
     pub(super) fn loss_of(&self, volume: &Resource, uid: VolumeUid) -> Option<&Loss> {
-        self.reservations.losses.get(&(stable_name(volume)?, uid)).map(|it| &**it)
+        self.reservations.losses.get(&(Self::stable_name(volume)?, uid)).map(|it| &**it)
     }
 
     /// Returns the loss that a new volume makes up for: the latest, preferably of its reservation.
     pub(super) fn loss_replaced_by(&self, volume: &Resource) -> Option<&Loss> {
-        let all = self.losses_of(&stable_name(volume)?);
+        let all = self.losses_of(&Self::stable_name(volume)?);
         all.max_by_key(|it| (it.volume.reservations == volume.reservations, it.at))
     }
 
@@ -114,6 +113,10 @@ impl State {
             VolumeCommand::ConfirmLoss { volume, uid } => {
                 let is_meant = |it: &Loss| it.uid == *uid && it.name.0 == volume.0;
                 Ok((Response::Done, self.confirm_losses(is_meant)))
+            }
+            VolumeCommand::NoteImport { agent_id, volume } => {
+                self.agent_mut(agent_id).into_iter().for_each(|agent| agent.note_used(volume));
+                Ok((Response::Done, Vec::new()))
             }
             VolumeCommand::NoteBackup { agent_id, volume, uid } => {
                 let tag = self.known_agent(agent_id)?.ownership.tags.get(volume);

@@ -7,7 +7,6 @@ use resources::types::id::{FrameworkId, VolumeUid};
 use resources::types::time::Timestamp;
 
 use super::{CopyState, Loss};
-use crate::hooks::stable_name;
 use crate::reservations::safeguards::volume_name;
 use crate::{Agent, State};
 
@@ -131,7 +130,7 @@ impl State {
     /// Returns the copies that have a uid. `like` is any of them, because all share a name apart
     /// from serial numbers. Visits every agent.
     pub(super) fn copies_with(&self, uid: VolumeUid, like: &Resource) -> Vec<(&Agent, &Resource)> {
-        let Some((role, stem)) = stable_name(like) else { return Vec::new() };
+        let Some((role, stem)) = Self::stable_name(like) else { return Vec::new() };
         let named = self.agents().flat_map(|agent| {
             agent.total.volumes_starting_with(&role, &stem).map(move |it| (agent, it))
         });

@@ -17,12 +17,15 @@ use crate::operations::OperationRecord;
 use crate::reservations::safeguards::{VolumeName, volume_name};
 use crate::{Agent, Moment, State};
 
-/// What is stored for each copy. Most have no history, and so cost two words.
+/// What is stored for each copy. Most have no history, and so need no allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tag {
     pub(super) uid: VolumeUid,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     history: Option<Arc<History>>,
+    /// Whether it is as its CREATE left it: no task has had it, and no job or import has filled it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_unused: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,13 +40,13 @@ pub(super) struct History {
 
 impl Tag {
     pub(super) const fn new(uid: VolumeUid) -> Self {
-        Self { uid, history: None }
+        Self { uid, history: None, is_unused: false }
     }
 
     /// Returns the tag of a further copy of a volume.
     pub(super) fn of_copy(uid: VolumeUid, saved_at: Option<Timestamp>) -> Self {
         let history = History { is_copied: true, replaced_at: None, saved_at };
-        Self { uid, history: Some(Arc::new(history)) }
+        Self { uid, history: Some(Arc::new(history)), is_unused: false }
     }
 
     pub(super) fn history(&self) -> History {
@@ -58,7 +61,7 @@ pub(super) enum Ending {
     Deleted,
     /// Its current copy could not be used. Names the framework that had created it.
     Lost(Option<FrameworkId>),
-    /// The copy was old, incomplete, or both given up and unavailable.
+    /// The copy was old, incomplete, never used, or both given up and unavailable.
     Spare,
 }
 
@@ -144,7 +147,7 @@ impl Agent {
         edit(&mut history);
         if history != tag.history() {
             let history = (history != History::default()).then(|| Arc::new(history));
-            let tag = Tag { uid: tag.uid, history };
+            let tag = Tag { uid: tag.uid, history, is_unused: false };
             self.ownership.tags.insert(name.clone(), tag);
         }
     }
@@ -154,6 +157,20 @@ impl Agent {
     pub(crate) fn adopt_uid(&mut self, name: &VolumeName, uid: VolumeUid) {
         if self.ownership.tags.get(name).is_some_and(|it| it.uid != uid) {
             self.ownership.tags.insert(name.clone(), Tag::of_copy(uid, None));
+        }
+    }
+
+    /// Returns whether a volume has never had data, as far as the masters can tell.
+    #[must_use]
+    pub fn is_unused_volume(&self, name: &VolumeName) -> bool {
+        self.ownership.tags.get(name).is_some_and(|it| it.is_unused)
+    }
+
+    /// Notes that a volume may have data from now on.
+    pub(crate) fn note_used(&mut self, name: &VolumeName) {
+        if let Some(tag) = self.ownership.tags.get(name).filter(|it| it.is_unused) {
+            let tag = Tag { is_unused: false, ..tag.clone() };
+            self.ownership.tags.insert(name.clone(), tag);
         }
     }
 
@@ -175,7 +192,7 @@ impl Agent {
                     let origin = [record.seq.0, record.submitted_at.as_nanos()];
                     let uid =
                         VolumeUid::derive(&self.checkpoint_id, name.0.as_str(), &name.1, origin);
-                    self.ownership.tags.insert(name, Tag::new(uid));
+                    self.ownership.tags.insert(name, Tag { is_unused: true, ..Tag::new(uid) });
                 }
             }
         } else if let Operation::Destroy { volumes } = &record.operation {
@@ -185,11 +202,13 @@ impl Agent {
                 let destroyed = &mut self.ownership.tags.destroyed;
                 destroyed.insert_mut((name, record.seq), Destroyed { tag, ending });
             }
+        } else if let Operation::Launch(launch) = &record.operation {
+            launch.volumes().filter_map(volume_name).for_each(|name| self.note_used(&name));
         }
     }
 
     fn ending(&self, volume: &Resource, name: &VolumeName) -> Ending {
-        if !self.has_all_data(volume) {
+        if !self.has_all_data(volume) || self.is_unused_volume(name) {
             Ending::Spare
         } else if self.recorded_state(volume) == CopyState::Lost {
             Ending::Lost(self.owner(volume).cloned())

@@ -11,7 +11,6 @@ use resources::types::time::Timestamp;
 use super::tags::Tag;
 use super::{Loss, LossCause};
 use crate::command::level;
-use crate::hooks::is_instance_volume;
 use crate::reservations::safeguards::{VolumeName, volume_name};
 use crate::{Agent, State};
 
@@ -86,7 +85,7 @@ impl State {
             used.extend(volumes.filter(|it| agent.has_all_data(it)).filter_map(volume_name));
         }
         for gone in before.gone_agents() {
-            for volume in gone.kept_volumes().filter(|it| !is_instance_volume(it)) {
+            for volume in gone.kept_volumes().filter(|it| !Self::is_instance_volume(it)) {
                 let Some(name) = volume_name(volume).filter(|it| !used.contains(it)) else {
                     continue;
                 };
