@@ -187,15 +187,7 @@ fn extension_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
             })
         }
         Event::SafeguardChanged(safeguard) => safeguarded(safeguard, viewer),
-        Event::CopyChanged(copy) => {
-            let volume_copy_updated = Some(VolumeCopyUpdated {
-                agent_id: v1_messages::agent_id(&copy.agent_id),
-                volume: visible_volume(&copy.volume, viewer)?,
-                state: copy_state(copy).to_owned(),
-                awaits_import: copy.awaits_import,
-            });
-            Some(Message { volume_copy_updated, ..event_of(Type::VolumeCopyUpdated) })
-        }
+        Event::CopyChanged(copy) => copy_updated(copy, viewer),
         Event::LossRecorded(loss) => {
             let volume_loss_recorded = Some(volume_loss(loss, viewer)?);
             Some(Message { volume_loss_recorded, ..event_of(Type::VolumeLossRecorded) })
@@ -237,6 +229,16 @@ fn safeguarded(safeguard: &SafeguardChange, viewer: &Viewer<'_>) -> Option<Messa
         grace_period: grace.map(v1_messages::duration),
     });
     Some(Message { volumes_safeguarded, ..event_of(Type::VolumesSafeguarded) })
+}
+
+fn copy_updated(copy: &CopyChange, viewer: &Viewer<'_>) -> Option<Message> {
+    let volume_copy_updated = Some(VolumeCopyUpdated {
+        agent_id: v1_messages::agent_id(&copy.agent_id),
+        volume: visible_volume(&copy.volume, viewer)?,
+        state: copy_state(copy).to_owned(),
+        awaits_import: copy.awaits_import,
+    });
+    Some(Message { volume_copy_updated, ..event_of(Type::VolumeCopyUpdated) })
 }
 
 fn visible_volume(volume: &Resource, viewer: &Viewer<'_>) -> Option<v1::Resource> {
