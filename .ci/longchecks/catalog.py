@@ -149,6 +149,10 @@ CHECKS = [
         'install_packages chromium; ui/check install; within 10 ui/check browser "$holdfast"',
         ALONE,
     ),
+    *(
+        Check(f"search/{it}", f"search 6 {it}", ALONE, Reads.NOTHING, (TESTS,))
+        for it in ("file", "framework", "service", "borrower")
+    ),
     *simulation(1, 1000),
     *simulation(1, 1000, is_moves=True),
     *simulation(300_000, 100),

@@ -16,6 +16,13 @@ sim_tests() {
 # simulate FIRST SEEDS
 simulate() { SIM_FIRST=$1 SIM_SEEDS=$2 SIM_JOBS=2 sim_tests -- --exact storms --nocapture; }
 
+# search DEPTH OWNER: every sequence of that many steps on the volumes of one kind of owner.
+search() {
+  install_rust
+  SEARCH_DEPTH=$1 cargo test --locked --workspace --test search -- \
+    --exact "volumes_of_a_$2" --nocapture
+}
+
 # workload MINUTES ARGUMENT...: the examples come from the tests' build, whatever the binary is.
 workload() {
   KEEPER=$target/debug/examples/keeper within "$1" tests/workloads/run "$holdfast" "${@:2}"
