@@ -261,13 +261,13 @@ impl FaultProfile {
         }
         if seed >= FIRST_BORROWER_SEED {
             let size = &mut self.size;
-            (size.has_borrower, size.has_services, size.has_moves) = (true, false, false);
+            size.has_borrower = true;
+            // Every other seed mixes files, moves and both kinds of service.
+            [size.has_services, size.has_moves, size.has_declarers] = [seed % 2 == 1; 3];
             // Its checks take the absence of a declared volume for a loss, so no CREATE may fail.
             (size.agents, self.is_low_on_disk) = (size.agents.max(2), false);
         }
-        // The drains of a mover would take their reservations along.
-        let wants_declarers = seed % 10 == 3 || std::env::var_os("SIM_DESIRED").is_some();
-        self.size.has_declarers = wants_declarers && !self.size.has_moves;
+        self.size.has_declarers |= seed % 10 == 3 || std::env::var_os("SIM_DESIRED").is_some();
         self.size.has_administrator = seed % 20 == 19;
         if seed % 20 == 8 || std::env::var_os("SIM_DRILLS").is_some() {
             self.size.drillers = 2;

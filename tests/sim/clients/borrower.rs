@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hyper::{Method, StatusCode};
 use master::state::State;
+use master::state::jobs::Phase;
 use master::state::services::borrowed::is_borrowed;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -25,7 +26,8 @@ const PAUSE: Duration = Duration::from_millis(40);
 const SPREAD: &str = "spread reservations with volumes";
 const BORROWED: &str = "instances on borrowed volumes";
 const REPLACED: &str = "replacements of borrowed volumes";
-pub(crate) const REQUIRED: [&str; 3] = [SPREAD, BORROWED, REPLACED];
+const MOVED: &str = "moves of declared volumes";
+pub(crate) const REQUIRED: [&str; 4] = [SPREAD, BORROWED, REPLACED, MOVED];
 
 fn declaration() -> HttpRequest {
     let reservations = [0, 1].map(|index| {
@@ -116,10 +118,17 @@ pub(crate) async fn run(seed: u64, shared: ClientContext) -> turmoil::Result {
 pub(crate) fn check(state: &State, seen: &mut ServiceObservations) -> Result<(), Violation> {
     let mut homes = Vec::new();
     for agent in state.agents() {
-        let volumes = agent.total.volumes();
+        // The target of a move, and what it has left on its source, are not the declared volumes.
+        let volumes = agent.total.volumes().filter(|it| !agent.is_inactive_copy(it));
         for volume in volumes.filter(|it| it.reservation_role().unwrap().as_str() == ROLE) {
             if is_borrowed(volume) {
                 let rest = agent.reserved_with(volume);
+                if state
+                    .moves()
+                    .any(|job| job.phase == Phase::Finished && job.volumes.contains(volume))
+                {
+                    seen.reached.insert(MOVED);
+                }
                 let amounts = rest.iter().chain([volume]).map(|it| it.value.quantity().milli());
                 if !amounts.eq([3_000, 8_000]) || agent.safeguard(volume).is_some() {
                     return Err(format!("the reservation of {volume} has changed: {rest:?}"));

@@ -45,10 +45,13 @@ pub(crate) async fn run(name: &'static str, seed: u64, shared: ClientContext) ->
     Ok(())
 }
 
-/// Checks that each item exists once, at a declared size. None is removed, so a mistake lasts.
+/// Checks that each item exists once, at a declared size, apart from what moves have left of it.
+/// None is removed, so a mistake lasts.
 pub(crate) fn items_exist_once(state: &State) -> Result<(), Violation> {
     let mut seen = BTreeSet::new();
-    let all = state.agents().flat_map(|agent| agent.total.iter());
+    let all = state
+        .agents()
+        .flat_map(|agent| agent.total.iter().filter(|it| !agent.is_inactive_copy(it)));
     let own = all.filter(|it| it.reservation_role().is_some_and(|role| role.as_str() == ROLE));
     // Plain disk remains of an operation that an agent has failed.
     for item in own.filter(|it| it.name == "mem" || it.is_persistent_volume()) {

@@ -20,6 +20,7 @@ use crate::clients::operator_model::{call, reserved, transaction};
 
 const PATH: &str = "/api/v1/moves";
 const INSTANCES: [&str; 4] = ["db-0", "db-0", "db-1", "web-0"];
+const BORROWERS: [&str; 2] = ["store-0", "store-1"];
 
 pub(crate) struct Mover {
     random: StdRng,
@@ -27,13 +28,16 @@ pub(crate) struct Mover {
     leader: LeaderClient,
     /// The agent on which the plain volume's first disk is reserved.
     first_agent: Option<String>,
+    instances: Vec<&'static str>,
 }
 
 impl Mover {
-    pub(crate) fn new(seed: u64, shared: ClientContext) -> Self {
+    pub(crate) fn new(seed: u64, shared: ClientContext, has_borrower: bool) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let leader = LeaderClient::new("mover", shared.clone(), &mut random);
-        Self { random, shared, leader, first_agent: None }
+        let borrowers = BORROWERS.into_iter().filter(|_| has_borrower);
+        let instances = INSTANCES.into_iter().chain(borrowers).collect();
+        Self { random, shared, leader, first_agent: None, instances }
     }
 
     pub(crate) async fn run(mut self) -> turmoil::Result {
@@ -48,7 +52,7 @@ impl Mover {
                 1..5 => self.move_volume(agent_id).await?,
                 5..9 => self.move_reservation(agent_id).await?,
                 _ => {
-                    let instance = *INSTANCES.choose(&mut self.random).unwrap();
+                    let instance = *self.instances.choose(&mut self.random).unwrap();
                     self.start(json!({"instance": instance}), agent_id).await?;
                 }
             }

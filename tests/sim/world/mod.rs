@@ -402,7 +402,9 @@ fn clients(
         (1..=size.schedulers).map(|id| Scheduler::new(id, random.random(), shared.clone()).run());
     let schedulers = try_join_all(schedulers);
     let services = size.has_services.then(|| ServiceOperator::new(random.random(), shared.clone()));
-    let mover = size.has_moves.then(|| Mover::new(random.random(), shared.clone()).run());
+    let mover = size
+        .has_moves
+        .then(|| Mover::new(random.random(), shared.clone(), size.has_borrower).run());
     let names = declarer::NAMES.into_iter().filter(|_| size.has_declarers);
     let declarers = names.map(|name| declarer::run(name, random.random(), shared.clone()));
     let (mover, declarers) = (try_join_all(mover), try_join_all(declarers));
