@@ -43,16 +43,16 @@ impl<'a> ServiceScope<'a> {
         let goal = format!("go back to {name}, without the writes since its move");
         let manual = || {
             Action::Manual.step(format!(
-                "{goal}: remove its lost agent or all its volumes there, and take each old copy back as \
-                 with `holdfast volume restore {name}`"
+                "{goal}: remove its lost agent or all its volumes there, and take each old \
+                 copy back as with `holdfast volume restore {name}`"
             ))
         };
         let step = is_best.then(|| self.step_back(index, copy, &goal)).flatten();
         losing_writes(step.unwrap_or_else(manual), copy.replaced_at)
     }
 
-    /// Returns the step for an instance that has different volumes on two agents, as after the return
-    /// of only one old copy. Two copies of one volume have a remedy of their own.
+    /// Returns the step for an instance that has different volumes on two agents, as after the
+    /// return of only one old copy. Two copies of one volume have a remedy of their own.
     pub(super) fn join_homes(&self, index: u32, agents: [&AgentId; 2]) -> Option<Step> {
         let Context { state, service, holdings, .. } = *self.context;
         let sites = service.sites(holdings, index).into_iter();

@@ -59,14 +59,7 @@ impl Script {
                 self.repositories.push(FoundRepository { path, instance, manifest, snapshots });
                 (0..4).for_each(|_| drop(world.work(succeed)));
             }
-            "subscribe" => {
-                let info = json!({
-                    "name": "f", "user": "u", "roles": ["data"], "capabilities": [],
-                    "checkpoint": true, "failover_timeout": Duration::from_secs(60),
-                });
-                let subscription = serde_json::from_value(json!({"info": info})).unwrap();
-                world.apply(CommandKind::Subscribe { framework_id: None, subscription });
-            }
+            "subscribe" => subscribe(world),
             "create" => declare(world, number(0), words[1]),
             "protect" => world.safeguard(number(0), SafeguardAction::Protect),
             "untrash" => world.safeguard(number(0), SafeguardAction::Restore),
@@ -112,6 +105,15 @@ impl Script {
         world.run_passes(12);
         output
     }
+}
+
+fn subscribe(world: &mut World) {
+    let info = json!({
+        "name": "f", "user": "u", "roles": ["data"], "capabilities": [],
+        "checkpoint": true, "failover_timeout": Duration::from_secs(60),
+    });
+    let subscription = serde_json::from_value(json!({"info": info})).unwrap();
+    world.apply(CommandKind::Subscribe { framework_id: None, subscription });
 }
 
 /// Registers an agent whose disk was restored to the time before its first order.

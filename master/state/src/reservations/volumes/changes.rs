@@ -195,7 +195,7 @@ impl State {
         volume: &Resource,
     ) -> Option<Vec<Effect>> {
         let (agent, key) = (self.agent(&record.agent_id)?, (volume_name(volume)?, record.seq));
-        let Destroyed { tag, ending } = agent.ownership.tags.destroyed.get(&key)?;
+        let Destroyed { tag, ending, .. } = agent.ownership.tags.destroyed.get(&key)?;
         match ending {
             Ending::Lost(creator)
                 if !self.is_discarded_by_service(agent, volume)

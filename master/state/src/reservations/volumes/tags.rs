@@ -70,6 +70,8 @@ pub(super) enum Ending {
 pub(crate) struct Destroyed {
     pub(super) tag: Tag,
     pub(super) ending: Ending,
+    /// Whether it was unavailable when the DESTROY was accepted.
+    was_unavailable: bool,
 }
 
 /// The tags of one agent. Empty below `level::VOLUME_RECORDS`.
@@ -160,6 +162,14 @@ impl Agent {
         }
     }
 
+    /// Returns whether the pending DESTROY with this number must leave a volume's files. It was
+    /// accepted for an unavailable volume, whose disk may have returned since.
+    #[must_use]
+    pub fn keeps_files(&self, name: &VolumeName, seq: Seq) -> bool {
+        let destroyed = self.ownership.tags.destroyed.get(&(name.clone(), seq));
+        !self.is_available(name) || destroyed.is_some_and(|it| it.was_unavailable)
+    }
+
     /// Returns whether a volume has never had data, as far as the masters can tell.
     #[must_use]
     pub fn is_unused_volume(&self, name: &VolumeName) -> bool {
@@ -198,9 +208,11 @@ impl Agent {
         } else if let Operation::Destroy { volumes } = &record.operation {
             for (volume, name) in volumes.iter().filter_map(|it| Some((it, volume_name(it)?))) {
                 let ending = self.ending(volume, &name);
+                let was_unavailable = !self.is_available(&name);
                 let Some(tag) = self.ownership.tags.remove(&name) else { continue };
                 let destroyed = &mut self.ownership.tags.destroyed;
-                destroyed.insert_mut((name, record.seq), Destroyed { tag, ending });
+                destroyed
+                    .insert_mut((name, record.seq), Destroyed { tag, ending, was_unavailable });
             }
         } else if let Operation::Launch(launch) = &record.operation {
             launch.volumes().filter_map(volume_name).for_each(|name| self.note_used(&name));

@@ -9,8 +9,8 @@ use resources::resource::Resource;
 use crate::hooks;
 use crate::leader::core::order_batches::order_messages;
 use crate::state::command::SyncStatus;
-use crate::state::reservations::safeguards::{VolumeName, volume_name};
-use crate::state::reservations::volumes::{CopyState, LossCause};
+use crate::state::reservations::safeguards::volume_name;
+use crate::state::reservations::volumes::CopyState;
 use crate::state::{Agent, Presence, State};
 
 /// Stamps an agent's orders and packs them into messages.
@@ -21,7 +21,7 @@ pub(super) fn stamped_messages(
 ) -> impl Iterator<Item = MasterMessage> + use<> {
     for order in &mut orders {
         order.stamping = stamping(state, agent, order).map(Box::new);
-        order.facts = facts(state, agent, order);
+        order.facts = facts(agent, order);
     }
     order_messages(orders)
 }
@@ -51,14 +51,15 @@ fn stamping(state: &State, agent: &Agent, order: &Order) -> Option<Stamping> {
     }
 }
 
-fn facts(state: &State, agent: &Agent, order: &Order) -> Vec<VolumeFacts> {
+fn facts(agent: &Agent, order: &Order) -> Vec<VolumeFacts> {
     let with_uid = |volume: &Resource| {
         let name = volume_name(volume)?;
         let uid = Some(agent.uid(&name)?);
         Some(VolumeFacts { role: name.0, volume_id: name.1, uid, keeps_files: false })
     };
     let kept = |volume: &Resource| {
-        let (role, volume_id) = volume_name(volume).filter(|it| keeps_files(state, agent, it))?;
+        let (role, volume_id) =
+            volume_name(volume).filter(|it| agent.keeps_files(it, order.seq))?;
         Some(VolumeFacts { role, volume_id, uid: None, keeps_files: true })
     };
     match &order.operation {
@@ -74,17 +75,6 @@ fn facts(state: &State, agent: &Agent, order: &Order) -> Vec<VolumeFacts> {
         | Operation::Grow { .. }
         | Operation::Shrink { .. } => Vec::new(),
     }
-}
-
-/// Returns whether a pending DESTROY is that of an unavailable volume. Its loss record still says
-/// so if the disk has returned since.
-fn keeps_files(state: &State, agent: &Agent, name: &VolumeName) -> bool {
-    !agent.is_available(name)
-        || state.losses_of(name).any(|it| {
-            it.cause == LossCause::Destroyed
-                && it.checkpoint_id == agent.checkpoint_id
-                && Some(it.uid) == agent.uid(name)
-        })
 }
 
 fn parents(state: &State, agent: &Agent, volume: &Resource) -> Vec<Parent> {
