@@ -50,6 +50,9 @@ impl DevCluster {
         let (mut watch, mut changes) = (api.watch(Some("0")).await.unwrap(), Vec::new());
         while changes.len() < count {
             let event = tokio::time::timeout(DEADLINE, watch.next()).await.unwrap().unwrap();
+            if event.added.is_empty() && event.removed.is_empty() {
+                continue;
+            }
             let is_added = json!(event.added)[0]["disk"]["persistence"].is_object();
             let sign = if is_added { '+' } else { '-' };
             changes.extend(event.volumes.iter().map(|id| format!("{sign}{id}")));

@@ -10,8 +10,8 @@ use super::Operator;
 use crate::support::harness::{assert_success, holdfast, reserved, stderr_of};
 use crate::support::scheduler::Framework;
 
-/// The first result of a line with `!` is a refusal. `RSV` is the reservation of role `lease`, and
-/// `BACKUP` the first backup.
+/// The first result of a line with `!` is a refusal. `RSV` is the reservation of role `lease`,
+/// `BACKUP` the first backup, and `UID` the uid of volume `v`.
 const RESOURCES: &str = "\
 agent reconcile S0 --accept --yes --wait
 apply -f operations.json --wait
@@ -19,6 +19,7 @@ reservation create --agent S0 --role web --resources disk:64 --wait
 volume create v --agent S0 --role web --size 64 --path data --wait
 volume shrink v --by 32 --wait
 volume grow v --by 16 --wait
+volume note-backup v --uid UID
 volume protect v
 volume unprotect v
 volume destroy v --grace 1h
@@ -63,6 +64,8 @@ agent deactivate S1
 service apply -f db.yaml --wait
 service replace db-0 --force --wait
 agent reactivate S1
+reservation create --agent S1 --role web --resources disk:32 --wait
+volume create lost --agent S1 --role web --size 32 --path data --wait
 service apply -f next.yaml --wait
 service revert db --wait
 service restart db-0 --wait
@@ -81,6 +84,7 @@ service delete copy --delete-volumes --wait";
 const AFTER_LOSS: &str = "\
 service recover db-0 --yes --wait
 agent gone S1 --yes
+volume forget web/lost --yes
 backup rekey db --from-file next.txt
 backup delete BACKUP --force --yes
 service scale db 0 --wait";
@@ -124,6 +128,7 @@ impl Walk {
                 let ids = all.as_array().unwrap().iter().filter_map(|it| it["backup_id"].as_u64());
                 ids.min().unwrap().to_string()
             }
+            "UID" => self.it.json("volume inspect v")["uid"].as_str().unwrap().to_owned(),
             "FRAMEWORK" => self.framework.clone(),
             _ => word.to_owned(),
         }
