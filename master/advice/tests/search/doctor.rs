@@ -152,6 +152,10 @@ impl Cluster {
             ["volume", "move", path, "--to", target] => {
                 self.move_directory(parse_directory(path), number(&target.parse().unwrap()))
             }
+            ["backup", "create", ..] => self.back_up(),
+            ["backup", "verify", id] => {
+                self.start_job(JobAction::Verify(JobId(id.parse().unwrap())))
+            }
             ["backup", "cancel", id] => self
                 .try_apply(CommandKind::Backup(BackupCommand::Cancel(JobId(id.parse().unwrap())))),
             ["reservation", "delete", id] => self.unreserve(id),
