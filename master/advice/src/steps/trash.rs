@@ -1,9 +1,10 @@
 //! The steps for old copies that the trash keeps because the current copy cannot be used.
 
 use master_leader::leader::types::absence::AbsenceKind;
-use master_leader::state::Agent;
 use master_leader::state::command::level;
 use master_leader::state::reservations::volumes::{SuccessorFault, VolumeCopy, VolumeRecord};
+use master_leader::state::services::holdings::Holdings;
+use master_leader::state::{Agent, State};
 use resources::resource::Resource;
 use schema::{Action, Loss, Remedy, RemedyTopic, Step};
 
@@ -76,6 +77,17 @@ fn returned_copy(agent: &Agent, copy: &Resource) -> Remedy {
     Remedy::new(RemedyTopic::Other, subject, step).because(detail.to_owned())
 }
 
+/// Returns whether the instance of a copy still has a volume on another agent.
+fn has_volumes_elsewhere(state: &State, agent: &Agent, copy: &Resource) -> bool {
+    let Some(user) = state.user_of(copy) else { return false };
+    let Some(service) = state.service(user.service) else { return false };
+    let holdings = Holdings::of(state, user.service);
+    service.sites(&holdings, user.index).into_iter().any(|site| {
+        let is_other = site.agent_id != agent.id && state.agent(&site.agent_id).is_some();
+        is_other && !service.volumes(state, site).is_empty()
+    })
+}
+
 fn kept_copy(
     adviser: &Adviser<'_>,
     agent: &Agent,
@@ -118,7 +130,9 @@ fn kept_copy(
     };
     let mut steps = vec![repair];
     // The way back from a replacement or a recovery is among the steps of the instance.
-    if let Some(condition) = condition.filter(|_| agent.job_of(copy).is_some()) {
+    let would_split =
+        matches!(fault, SuccessorFault::Gone) && has_volumes_elsewhere(&view.state, agent, copy);
+    if let Some(condition) = condition.filter(|_| agent.job_of(copy).is_some() && !would_split) {
         let text = format!(
             "{condition}, `holdfast volume restore {subject}` goes back to the data from before \
              the move"

@@ -166,6 +166,10 @@ impl State {
             let current =
                 locks.find_map(Lock::moved_to).and_then(|it| self.agent_by_checkpoint(it));
             let Some((holder, (role, id))) = current.zip(volume_name(volume)) else { return false };
+            // A lock names one agent, although its volumes may have gone separate ways since.
+            if self.newer_copies(agent, volume).iter().any(|it| !it.state.is_given_up()) {
+                return true;
+            }
             // The copy of an instance's volume may have another id, but it has the same labels.
             let is_labelled =
                 self.level >= level::DISRUPTION_BUDGET && Self::is_instance_volume(volume);
