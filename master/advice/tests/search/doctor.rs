@@ -78,7 +78,9 @@ impl Cluster {
             let lists = [last_copies, lost_volumes, kept_copies, declared_twice];
             let all = report.remedies.iter().chain(lists).flatten();
             // The search decides when to take a backup.
-            for remedy in all.filter(|it| !matches!(it.topic, RemedyTopic::Backup | RemedyTopic::UnprovenBackup)) {
+            for remedy in all
+                .filter(|it| !matches!(it.topic, RemedyTopic::Backup | RemedyTopic::UnprovenBackup))
+            {
                 advice
                     .findings
                     .push(format!("{}: {} ({})", remedy.subject, remedy.detail, remedy.steps));
