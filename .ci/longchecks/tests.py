@@ -60,6 +60,7 @@ class Full(unittest.TestCase):
         shutil.copy("/bin/true", self.binary)
         (self.out / "tmp").mkdir()
         self.env = os.environ | {
+            "CARGO_TARGET_DIR": "target",
             "OUT": str(self.out),
             "TMPDIR": str(self.out / "tmp"),
             "XDG_STATE_HOME": str(self.out),
