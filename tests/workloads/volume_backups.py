@@ -158,7 +158,7 @@ class VolumeBackups(SharedHost):
         destroy, restore = script.splitlines()
         restore = restore.replace("ledger", "shop", 1).replace("ledger", "orders")
         refused = run(None, f"{ENVIRONMENT}; ! {restore} 2>&1")
-        require("--force" in refused and "agent gone" not in refused, refused)
+        require("--lost" in refused and "agent gone" not in refused, refused)
         run(None, destroy)
         run(None, SAVE_SHOP)
         holdfast("apply -f shop.json --allow-data-loss --wait")

@@ -1,6 +1,6 @@
 //! The results of the checks. Their serialized form is the output of `holdfast doctor -o json`.
 
-use schema::{Step, Steps};
+use schema::{Action, Step, Steps};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -194,7 +194,12 @@ impl Finding {
         steps: impl Into<Steps>,
     ) -> Self {
         let steps: Steps = steps.into();
-        let steps = steps.iter().cloned().map(Step::with_both_streams).collect();
+        // The masters leave `--lost` out of this step, because earlier command lines lack it.
+        let guard = |step: Step| {
+            let destroys = matches!(step.action, Action::ForgetVolume { .. });
+            if destroys { step.unguarded().guarded(None, None) } else { step }
+        };
+        let steps = steps.iter().cloned().map(Step::with_both_streams).map(guard).collect();
         Self { severity, kind, subject, message, steps }
     }
 

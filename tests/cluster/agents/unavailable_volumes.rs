@@ -49,6 +49,7 @@ async fn v17_volume_is_unavailable_until_restored_or_force_destroyed() {
 
     fs::rename(&moved_dir, &directory).unwrap();
     dev.wait_for_unavailable(false).await;
+    dev.post("/api/v1?force=true&lost=", &[], &destroy).await.expect("late", 400, "is not lost");
     assert!(directory.join("precious").exists(), "the data was removed");
 
     fs::rename(&directory, &moved_dir).unwrap();

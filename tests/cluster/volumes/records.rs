@@ -59,6 +59,8 @@ async fn a_volume_is_followed_through_a_move_and_a_loss() {
     let lost = cli.json("volume inspect ads/v1");
     assert_eq!(json!([lost["loss"]["agent_id"], lost["copies"][0]["agent_id"]]), json!([to, from]));
     page(to).await.expect("the page of a lost volume", 200, "has lost its current copy");
+    cli.fails("volume destroy v1 --lost --yes", "is not lost");
+    cli.fails("volume destroy v1 --force --yes", "the last usable copy of a lost volume");
     cli.text("volume destroy S0/ads/v1 --yes --wait");
     cli.fails("volume inspect v1", &format!("holdfast volume inspect {uid}"));
     assert!(cli.text(&format!("volume inspect {uid}")).contains("agent_gone"));

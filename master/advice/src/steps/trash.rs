@@ -63,7 +63,7 @@ fn spared_copy(agent: &Agent, copy: &Resource) -> Remedy {
     let subject = names((agent, copy)).join("/");
     let restore = format!("if you need its data, run `holdfast volume restore {subject}`");
     let steps = vec![Action::Manual.step(restore), destroy(&subject)];
-    let detail = "it is the last usable copy of a volume whose loss was confirmed";
+    let detail = "it is the last usable copy of a volume that was given up";
     Remedy::new(RemedyTopic::Other, subject, steps).because(detail.to_owned())
 }
 

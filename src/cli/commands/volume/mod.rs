@@ -110,10 +110,12 @@ pub(crate) struct Destroy {
     /// Keep the data for this long, during which `volume restore` can bring it back
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     grace: Option<Duration>,
-    /// Destroy an unavailable volume (directory missing or replaced); files at its path are not
-    /// deleted
+    /// Also destroy an unavailable volume (directory missing or replaced), and leave its files
     #[arg(long)]
     force: bool,
+    /// Like --force, but refuse a volume that is not unavailable, so that a repeat is safe
+    #[arg(long)]
+    lost: bool,
     #[command(flatten)]
     version: IfVersion,
     #[command(flatten)]
@@ -176,7 +178,7 @@ pub(crate) async fn run(
         Command::Move(command) => command.run(client, output).await,
         Command::Protect(care) => care.send(client, output, SafeguardChange::Protect).await,
         Command::Unprotect(care) => care.send(client, output, SafeguardChange::Unprotect).await,
-        Command::Destroy(Destroy { which, yes, grace, force, version, mutation }) => {
+        Command::Destroy(Destroy { which, yes, grace, force, lost, version, mutation }) => {
             let volume = which.find(client).await?;
             let call = if grace.is_some() {
                 safeguard::call(&volume, SafeguardChange::Trash, grace)
@@ -192,9 +194,9 @@ pub(crate) async fn run(
                 Some(_) => safeguard::confirmation(&volume, SafeguardChange::Trash),
                 None => format!("volume {} destroyed", volume.id),
             };
-            mutation
-                .send(client, output, call.flag("force", force), version.if_version, &done)
-                .await
+            // Masters of earlier releases know only `force`.
+            let call = call.flag("force", force || lost).query(lost.then_some(("lost", "")));
+            mutation.send(client, output, call, version.if_version, &done).await
         }
         Command::Grow(grow) => grow.run(client, output).await,
         Command::Shrink(Shrink { resize: Resize { which, by, version, mutation }, force }) => {
