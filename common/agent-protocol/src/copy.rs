@@ -136,7 +136,7 @@ pub enum Stamping {
     },
 }
 
-/// What the masters know about one volume of an order. The leader derives it with the [`Stamping`].
+/// The masters' facts about one volume of an order. The leader derives them with the [`Stamping`].
 /// It is no variant of that, because release 0.6.0 skips an unknown field but fails on an unknown
 /// variant, both on the wire and in the intents of a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -46,7 +46,7 @@ pub fn one_line(text: &str) -> String {
 /// The next step of a run.
 #[derive(Debug)]
 pub struct Plan<'a> {
-    /// What the healer does next.
+    /// The healer's next step.
     pub step: HealStep,
     /// The agent whose machine it concerns.
     pub agent: Option<&'a Agent>,

@@ -28,7 +28,7 @@ use crate::{golden, records};
 struct Script {
     world: World,
     other: State,
-    /// What a scan of the backups finds.
+    /// The result of a scan of the backups.
     repositories: Vec<FoundRepository>,
 }
 

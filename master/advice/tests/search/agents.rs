@@ -19,7 +19,7 @@ use crate::data::{Directory, Place, Volume};
 use crate::invariants::Invariant;
 use crate::world::{agent, rig};
 
-/// What an agent has on its disks.
+/// The contents of an agent's disks.
 #[derive(Debug, Clone)]
 pub(crate) struct Machine {
     applied_seq: Seq,

@@ -20,7 +20,7 @@ use crate::reservations::safeguards::{
 };
 use crate::{Agent, Moment, State};
 
-/// What `review_volumes` compares with.
+/// The state before a command, for `review_volumes`.
 pub(crate) struct Before {
     agents: Trie<AgentId, Arc<Agent>>,
     /// The volumes that wait for the trash, of the services that the command may change.

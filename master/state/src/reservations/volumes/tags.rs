@@ -17,7 +17,7 @@ use crate::operations::OperationRecord;
 use crate::reservations::safeguards::{VolumeName, volume_name};
 use crate::{Agent, Moment, State};
 
-/// What is stored for each copy. Most have no history, and so need no allocation.
+/// The stored record of a copy. Most have no history, and so need no allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tag {
     pub(super) uid: VolumeUid,
@@ -54,7 +54,7 @@ impl Tag {
     }
 }
 
-/// What a DESTROY means for the volume as a whole.
+/// The effect of a DESTROY on the volume as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Ending {
     /// Its newest data was intact, so somebody wants the volume gone.
