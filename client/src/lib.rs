@@ -9,6 +9,7 @@
 //! for any other path. The layers, lowest first:
 //!
 //! - `request.rs`, `response.rs`, `error.rs`: the messages, and the reasons for a failure
+//! - `untrusted.rs`: the addresses whose CA is unknown
 //! - `transport.rs`: one attempt at one address
 //! - `peer.rs`: the addresses to try, including those of a shared name
 //! - `successor.rs`: detects that a silent leader has been replaced
@@ -33,6 +34,7 @@ mod successor;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod untrusted;
 mod watch;
 mod writes;
 

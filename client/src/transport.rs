@@ -17,6 +17,7 @@ use tls::Tls;
 
 use crate::request::Request;
 use crate::response::Response;
+use crate::untrusted::Untrusted;
 
 /// The default timeout of one attempt.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -132,6 +133,7 @@ pub struct Transport {
     timeout: Duration,
     pub(crate) body_bytes_max: usize,
     in_process: Option<InProcess>,
+    untrusted: Untrusted,
 }
 
 impl fmt::Debug for Transport {
@@ -163,7 +165,15 @@ impl Transport {
     ) -> reqwest::Result<Self> {
         let pools = Arc::new(Pools { tls: tls.cloned(), connect, by_ip: Mutex::default() });
         let (http, timeout) = (pools.build(None)?, TIMEOUT);
-        Ok(Self { http, pools, credential: None, timeout, body_bytes_max, in_process: None })
+        Ok(Self {
+            http,
+            pools,
+            credential: None,
+            timeout,
+            body_bytes_max,
+            in_process: None,
+            untrusted: Untrusted::default(),
+        })
     }
 
     /// Returns a transport that reaches a shared name only at `ip`, if that is given.
@@ -194,6 +204,13 @@ impl Transport {
     #[must_use]
     pub fn credential(&self) -> Option<&Credential> {
         self.credential.as_ref()
+    }
+
+    /// Returns whether the last attempt at `address` failed because no trusted CA has signed its
+    /// certificate.
+    #[must_use]
+    pub fn is_untrusted(&self, address: &str) -> bool {
+        self.untrusted.contains(address)
     }
 
     /// Returns the URL of `path` at `address`.
@@ -325,6 +342,7 @@ impl Transport {
             let seconds = head_timeout.as_secs_f64();
             return Err(SendError::NoResponse(format!("no answer within {seconds} s")));
         };
+        self.untrusted.record(address, sent.as_ref().err());
         sent.map_err(|error| match root_cause(&error) {
             cause if error.is_builder() || tls::reason(&error).is_some() => {
                 SendError::Invalid(cause)

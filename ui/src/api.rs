@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use client::{Cause, Client, Request, Response, Transport};
+use client::{Cause, Client, Request, Response, SendError, Transport};
+use doctor::ProbeError;
 use futures::future::BoxFuture;
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, StatusCode};
 use parking_lot::Mutex;
+use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{ErrorBody, Server};
 use serde::de::DeserializeOwned;
@@ -194,6 +196,28 @@ impl Api {
         let (transport, request) = (self.network.transport()?, self.authorized(Request::get(path)));
         let exchange = Box::pin(async { json(open(&transport, at, &request).await??).await });
         within(CONNECT_TIMEOUT, exchange).await
+    }
+
+    /// Reads a master's status, and classifies a failure for the checks.
+    pub(crate) async fn probe(&self, at: &str) -> Result<Raw<Server>, ProbeError> {
+        let silent = |error: Error| ProbeError::Silent(error.message);
+        let transport = self.network.transport().map_err(silent)?;
+        let request = self.authorized(Request::get(&routes::get_server().path));
+        if !url::is_address(at) {
+            return Err(ProbeError::Silent(format!("Bad address '{at}'")));
+        }
+        let sending = Box::pin(async { Ok(transport.send(at, &request).await) });
+        match within(CONNECT_TIMEOUT, sending).await.map_err(silent)? {
+            Ok(it) if it.status.is_success() => {
+                serde_json::from_slice(&it.body).map_err(|error| silent(unreadable(error)))
+            }
+            Ok(it) => Err(ProbeError::of_status(it.status.as_u16(), it.to_string())),
+            Err(error) if transport.is_untrusted(at) => {
+                Err(ProbeError::Untrusted(error.to_string()))
+            }
+            Err(SendError::Invalid(reason)) => Err(ProbeError::Rejected(reason)),
+            Err(error) => Err(ProbeError::Silent(error.to_string())),
+        }
     }
 
     fn authorized(&self, request: Request) -> Request {

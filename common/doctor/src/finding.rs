@@ -26,6 +26,12 @@ pub enum Kind {
     FailoverPath,
     /// No master knows a leader.
     NoLeader,
+    /// The masters have a leader, which this client cannot reach.
+    LeaderUnreachable,
+    /// This client does not trust the CA of a master.
+    MasterUntrusted,
+    /// A master has joined by token, and has not become a member.
+    MasterPending,
     /// A certificate has expired or soon will.
     CertificateExpiry,
     /// A certificate does not name the host of its process.
@@ -34,6 +40,8 @@ pub enum Kind {
     SecretsKey,
     /// An agent is not connected.
     AgentAbsent,
+    /// An agent runs, and the leader refuses it.
+    AgentRefused,
     /// An agent is drained, in maintenance or shut down.
     AgentOutOfService,
     /// An agent's disk differs from the masters' state, as after a restore.
@@ -148,6 +156,14 @@ pub enum Kind {
     VolumeLost,
     /// A declared reservation or volume has a part or a copy on a second agent.
     DeclaredTwice,
+    /// Masters from before or after a restore or recovery run beside these.
+    RivalMasters,
+    /// A host may accept a secret that `holdfast principal rotate` has replaced.
+    RetiredSecret,
+    /// An agent's credentials file may have another secret for a principal than the masters'.
+    SecretsDiffer,
+    /// An agent has missed a rotation of the certificate authorities.
+    RetiredAuthorityTrusted,
 }
 
 /// The part of the cluster that a finding is about.

@@ -19,6 +19,7 @@ mod tests;
 pub use crate::checks::backups::{of_instance as examine_backups, summary as proven_backup};
 pub use crate::checks::examine;
 pub use crate::checks::frameworks::finding as examine_framework;
+pub use crate::checks::reach::UNTRUSTED_STEP;
 pub use crate::elections::merge_elections;
 pub use crate::finding::{Finding, Kind, Severity, Subject};
-pub use crate::survey::{Master, ReadError, Source, Survey};
+pub use crate::survey::{Master, ProbeError, ReadError, Source, Survey};

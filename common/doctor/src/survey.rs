@@ -53,13 +53,39 @@ impl ReadError {
     }
 }
 
+/// The reason that a master has not given its status. Only a silent master may be down.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ProbeError {
+    /// No CA that this client trusts has signed its certificate.
+    Untrusted(String),
+    /// The TLS handshake failed in another way, or the master rejected the request.
+    Rejected(String),
+    /// There was no usable answer.
+    Silent(String),
+}
+
+impl ProbeError {
+    /// Classifies an error response. A 5xx may come from a load balancer without a master.
+    #[must_use]
+    pub const fn of_status(status: u16, message: String) -> Self {
+        if matches!(status, 400..500) { Self::Rejected(message) } else { Self::Silent(message) }
+    }
+
+    /// Returns the message.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        let (Self::Untrusted(text) | Self::Rejected(text) | Self::Silent(text)) = self;
+        text
+    }
+}
+
 /// The result of querying one master.
 #[derive(Debug)]
 pub struct Master {
     /// Its public address.
     pub address: String,
     /// Its status, or the error.
-    pub response: Result<Raw<Server>, String>,
+    pub response: Result<Raw<Server>, ProbeError>,
     /// The duration of a request.
     pub round_trip: Option<Duration>,
     /// Seconds by which its clock is ahead of this machine's.
@@ -135,8 +161,20 @@ impl Survey {
     /// Returns the leader reported with the highest term, unless it is silent.
     #[must_use]
     pub fn leader(&self) -> Option<&Leader> {
-        let naming = self.servers().filter(|it| it.leader.is_some() && !self.is_leader_silent);
-        naming.max_by_key(|it| it.term)?.leader.as_ref()
+        self.reported_leader().filter(|_| !self.is_leader_silent)
+    }
+
+    /// Returns the leader reported with the highest term, even if it is silent.
+    #[must_use]
+    pub fn reported_leader(&self) -> Option<&Leader> {
+        self.servers().filter(|it| it.leader.is_some()).max_by_key(|it| it.term)?.leader.as_ref()
+    }
+
+    /// Returns whether some master has answered, but could not be asked for its status.
+    #[must_use]
+    pub fn has_refusal(&self) -> bool {
+        use ProbeError::{Rejected, Untrusted};
+        self.masters.iter().any(|it| matches!(it.response, Err(Untrusted(_) | Rejected(_))))
     }
 
     /// Returns whether a master reports a stall, which explains its other symptoms.

@@ -438,3 +438,18 @@ fn earlier_masters_are_checked_as_far_as_possible() {
     assert_eq!(found["what"], "agents that are not connected: S0");
     assert_eq!((&found["weight"], &found["kind"]), (&json!("wrong"), &json!("agent_absent")));
 }
+
+#[test]
+fn a_refused_agent_is_not_absent() {
+    let refused = |seconds: u32, by_address: bool| {
+        diagnostics(&json!({
+            "absences": [{"agent_id": "c-S0", "hostname": "h", "kind": "lost",
+                "cause": "disconnected", "connected": false, "since": 0}],
+            "refused_agents": [{"agent_id": "c-S0", "reason": "why", "seconds": seconds,
+                "by_address": by_address}],
+        }))
+    };
+    check(refused(5, false), Problem, Kind::AgentRefused, "the leader refuses: S0 (h): why");
+    check(refused(600, false), Problem, Kind::AgentAbsent, "it was refused 10 min ago (why)");
+    check(refused(5, true), Problem, Kind::AgentAbsent, "from its address was refused 5 s ago");
+}

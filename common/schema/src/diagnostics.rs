@@ -79,6 +79,10 @@ versioned! {
         /// The phase of an unfinished rotation of the certificate authorities.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub ca_rotation: Option<String>,
+        /// The generation of the masters' certificate authorities, if the log has recorded a later
+        /// one. A restore with old keys has then made the cluster trust them again.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub retired_ca: Option<u64>,
         /// The cluster that these masters served before, while the current one has no agent.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub earlier_cluster: Option<String>,
@@ -91,6 +95,9 @@ versioned! {
         /// Whether an agent was ahead during an unfinished upgrade, so this leader deletes nothing.
         #[serde(default)]
         pub deletions_paused: bool,
+        /// The masters of other incarnations that run, or that agents follow. Empty for a team.
+        #[serde(default)]
+        pub rivals: Vec<crate::RivalMasters>,
         /// The pause, refusal and losses of `holdfast heal`. Empty for a team.
         #[serde(default)]
         pub healing: crate::HealingReport,
@@ -120,7 +127,45 @@ versioned! {
         /// The declared reservations and volumes that have a part or a copy on a second agent.
         #[serde(default)]
         pub declared_twice: Vec<Remedy>,
+        /// The hosts that accept retired secrets or authorities. Only administrators get them.
+        #[serde(default)]
+        pub credentials: CredentialFaults,
+        /// The last refusal of each agent in `absences` that has had one. Empty for a team.
+        #[serde(default)]
+        pub refused_agents: Vec<RefusedAgent>,
+        /// The masters that have joined by token and are not members, each with its host.
+        #[serde(default)]
+        pub pending_masters: Vec<Remedy>,
     }
+}
+
+/// The leader's last refusal of an agent, since their last contact.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct RefusedAgent {
+    /// The agent.
+    pub agent_id: String,
+    /// The reason.
+    pub reason: String,
+    /// The age of the refusal in seconds.
+    pub seconds: f64,
+    /// Whether the caller had not identified itself, and only had the agent's IP address.
+    pub by_address: bool,
+}
+
+/// The hosts that do not accept the same credentials as the leader. A host is written as
+/// `agent HOSTNAME` or `master ID`, and each list has at most 100.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct CredentialFaults {
+    /// The hosts that are not known to have a rotated secret, by principal.
+    pub retired_secrets: BTreeMap<String, Vec<String>>,
+    /// The agents that know a later secret than the masters, as after a restore, by principal.
+    pub lost_rotations: BTreeMap<String, Vec<String>>,
+    /// The hosts whose credentials file may have another secret than the leader's, by principal.
+    pub differing_secrets: BTreeMap<String, Vec<String>>,
+    /// The agents that have missed the last rotation of the certificate authorities.
+    pub retired_authority: Vec<String>,
 }
 
 /// The file system of an agent's work directory or of one of its disk roots.

@@ -22,14 +22,26 @@ const ADDRESSES_MAX: usize = 1_024;
 /// Describes the TLS error in an error's source chain, if there is one.
 #[must_use]
 pub fn reason(error: &(dyn Error + 'static)) -> Option<String> {
+    find(error).as_ref().map(describe)
+}
+
+/// Returns whether a handshake failed because no trusted CA has signed the peer's certificate.
+#[must_use]
+pub fn is_untrusted(error: &(dyn Error + 'static)) -> bool {
+    // The signature is wrong if another CA has the name of a trusted one.
+    use CertificateError::{BadSignature, UnknownIssuer};
+    matches!(find(error), Some(TlsError::InvalidCertificate(UnknownIssuer | BadSignature)))
+}
+
+fn find(error: &(dyn Error + 'static)) -> Option<TlsError> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(error) = error.downcast_ref::<TlsError>() {
-            return Some(describe(error));
+            return Some(error.clone());
         }
         // HTTP/2 keeps only the text of an I/O error.
         if let Some(alert) = alert_in(&error.to_string()) {
-            return Some(describe(&TlsError::AlertReceived(alert)));
+            return Some(TlsError::AlertReceived(alert));
         }
         // `io::Error::source` skips the wrapped error, so unwrap it explicitly.
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
@@ -113,12 +125,12 @@ fn describe_certificate_error(error: &CertificateError) -> String {
 
 /// Logs rejected handshakes, rate-limited per address because anyone can connect.
 #[derive(Debug, Default)]
-pub(crate) struct RejectionLog(Mutex<BTreeMap<IpAddr, Instant>>);
+pub(crate) struct RejectionLog(Mutex<BTreeMap<IpAddr, (Instant, String)>>);
 
 impl RejectionLog {
     pub(crate) fn log_error(&self, peer: SocketAddr, error: &io::Error) {
         match reason(error) {
-            Some(reason) if self.is_due(peer.ip()) => {
+            Some(reason) if self.is_due(peer.ip(), &reason) => {
                 tracing::warn!(%peer, reason, "TLS connection rejected");
             }
             reason => tracing::debug!(%peer, %error, reason, "TLS handshake failed"),
@@ -127,22 +139,28 @@ impl RejectionLog {
 
     /// Logs a connection that was rejected after its handshake.
     pub(crate) fn log_reason(&self, peer: SocketAddr, reason: &str) {
-        if self.is_due(peer.ip()) {
+        if self.is_due(peer.ip(), reason) {
             tracing::warn!(%peer, reason, "TLS connection rejected");
         }
     }
 
-    fn is_due(&self, address: IpAddr) -> bool {
+    /// Returns the age and the reason of the last rejection that was logged for an address.
+    pub(crate) fn last(&self, address: IpAddr) -> Option<(Duration, String)> {
+        self.0.lock().get(&address).map(|(at, reason)| (at.elapsed(), reason.clone()))
+    }
+
+    fn is_due(&self, address: IpAddr, reason: &str) -> bool {
+        let address = address.to_canonical();
         let (now, mut logged) = (Instant::now(), self.0.lock());
         if logged.len() >= ADDRESSES_MAX {
-            logged.retain(|_, logged_at| now.duration_since(*logged_at) < LOG_INTERVAL);
+            logged.retain(|_, (logged_at, _)| now.duration_since(*logged_at) < LOG_INTERVAL);
         }
         let is_due = logged
             .get(&address)
-            .is_none_or(|logged_at| now.duration_since(*logged_at) >= LOG_INTERVAL);
+            .is_none_or(|(logged_at, _)| now.duration_since(*logged_at) >= LOG_INTERVAL);
         // While the table is full, new addresses are not logged, so a flood cannot fill the log.
         if is_due && logged.len() < ADDRESSES_MAX {
-            logged.insert(address, now);
+            logged.insert(address, (now, reason.to_owned()));
             return true;
         }
         false

@@ -27,6 +27,7 @@ mod stream;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -40,11 +41,12 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::configs::Configs;
+use crate::files::Stamp;
 use crate::handshake_error::RejectionLog;
 
 pub use crate::configs::ClientAuth;
 pub use crate::files::{FileKind, Files, LoadError};
-pub use crate::handshake_error::{LIBMESOS_CIPHERS, reason};
+pub use crate::handshake_error::{LIBMESOS_CIPHERS, is_untrusted, reason};
 pub use crate::stream::{Parked, Stream};
 
 /// Timeout for a handshake.
@@ -105,15 +107,19 @@ struct Shared {
     client_auth: ClientAuth,
     current: RwLock<Configs>,
     rejections: RejectionLog,
-    /// Keeps a slow reload from overwriting a later one.
-    reloading: Mutex<()>,
+    /// The version of the files that were loaded last. Its lock keeps a slow reload from
+    /// overwriting a later one.
+    loaded: Mutex<Stamp>,
+    /// Whether [`Tls::renew`] runs. Handshakes then never touch the disk, which may hang.
+    is_polled: AtomicBool,
 }
 
 impl Shared {
     fn reload(&self) -> Result<(), LoadError> {
-        let _guard = self.reloading.lock();
+        let mut loaded = self.loaded.lock();
+        let stamp = self.files.stamp();
         let configs = Configs::load(&self.files, self.client_auth)?;
-        *self.current.write() = configs;
+        (*self.current.write(), *loaded) = (configs, stamp);
         Ok(())
     }
 }
@@ -124,24 +130,26 @@ impl Tls {
     /// # Errors
     /// Names the unusable file and the problem.
     pub fn load(files: Files, client_auth: ClientAuth) -> Result<Self, LoadError> {
+        let stamp = files.stamp();
         let configs = Configs::load(&files, client_auth)?;
-        Ok(Self::new(files, client_auth, configs))
+        Ok(Self::new(files, stamp, client_auth, configs))
     }
 
     fn trusting(authorities: Vec<CertificateDer<'static>>) -> Result<Self, LoadError> {
         let configs =
             Configs::build(&Files::default(), None, Some(authorities), ClientAuth::Optional)?;
-        Ok(Self::new(Files::default(), ClientAuth::Optional, configs))
+        Ok(Self::new(Files::default(), Stamp::default(), ClientAuth::Optional, configs))
     }
 
-    fn new(files: Files, client_auth: ClientAuth, configs: Configs) -> Self {
+    fn new(files: Files, stamp: Stamp, client_auth: ClientAuth, configs: Configs) -> Self {
         let (current, rejections) = (RwLock::new(configs), RejectionLog::default());
         Self(Arc::new(Shared {
             files,
             client_auth,
             current,
             rejections,
-            reloading: Mutex::default(),
+            loaded: Mutex::new(stamp),
+            is_polled: AtomicBool::new(false),
         }))
     }
 
@@ -198,6 +206,13 @@ impl Tls {
         result.inspect_err(|error| self.0.rejections.log_error(peer, error)).ok()
     }
 
+    /// Returns the age and the reason of the last failure that [`Self::accept`] has logged for an
+    /// address.
+    #[must_use]
+    pub fn last_rejection(&self, address: IpAddr) -> Option<(Duration, String)> {
+        self.0.rejections.last(address)
+    }
+
     /// Returns whether the peer's certificate is valid for one of `hosts`. Logs a rejection like
     /// [`Self::accept`].
     #[must_use]
@@ -245,7 +260,7 @@ impl Tls {
         })
     }
 
-    /// Returns a configuration for HTTP clients, which follows later reloads.
+    /// Returns a configuration for HTTP clients. Each new connection uses the current files.
     #[must_use]
     pub fn client_config(&self) -> ClientConfig {
         let mut config = ClientConfig::clone(&self.client());

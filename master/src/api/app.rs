@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use resources::types::id::{AgentId, OperationId, Principal, Term};
 use tokio::sync::Notify;
 
+use super::cluster::acls::retired::HostSecrets;
 use super::render::feed::Feed;
 use super::render::offers::Offers;
 use super::render::pacing::Pacing;
@@ -62,7 +63,9 @@ pub(crate) struct App {
     pub(super) catalog: Arc<tokio::sync::Mutex<Catalog>>,
     pub(super) tickets: Tickets,
     pub(crate) returns: Arc<Returns>,
+    pub(crate) refused_agents: Arc<super::request::refusals::Refusals>,
     pub(super) settings: SettingsState,
+    pub(super) host_secrets: HostSecrets,
     pub(crate) snapshots: Arc<Mutex<SnapshotReport>>,
     pub(super) started: Instant,
     /// Read at the start, so that a scrape never waits for the disk.
@@ -121,7 +124,9 @@ impl App {
             catalog: Arc::default(),
             tickets: Tickets::default(),
             returns: Arc::default(),
+            refused_agents: Arc::default(),
             settings: SettingsState::default(),
+            host_secrets: HostSecrets::default(),
             snapshots: Arc::default(),
             started: Instant::now(),
         }

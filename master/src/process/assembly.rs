@@ -113,7 +113,9 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
 /// Builds the service for the public port.
 pub(crate) fn service(app: &Arc<App>) -> Service {
     let (handle, returns) = (app.handle.clone(), Arc::clone(&app.returns));
-    let agents = agent::AgentGrpcService::new(handle, &app.config, app.audit_buffer(), returns);
+    let refusals = Arc::clone(&app.refused_agents);
+    let agents =
+        agent::AgentGrpcService::new(handle, &app.config, app.audit_buffer(), returns, refusals);
     Service::new(Arc::clone(app), agents)
 }
 

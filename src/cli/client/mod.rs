@@ -4,6 +4,8 @@
 //!
 //! - `target.rs`, `context.rs`: connection flags and saved contexts
 //! - `learned.rs`: members and addresses that are kept between commands
+//! - `authorities.rs`: a context's CA file during a rotation
+//! - `store.rs`: writes files that belong to the user
 //! - `key.rs`: the idempotency key, and the values that a repeated command needs
 //! - `call.rs`: calls of Mesos' operator API
 //! - `agent.rs`: logs, exec and volume data on an agent's port
@@ -11,12 +13,14 @@
 //! - `error.rs`: error messages and their exit codes
 
 pub(super) mod agent;
+mod authorities;
 pub(super) mod call;
 pub(super) mod context;
 pub(super) mod error;
 pub(super) mod key;
 pub(super) mod learned;
 mod stale;
+pub(super) mod store;
 pub(super) mod target;
 
 use std::io::{IsTerminal as _, Write as _};
@@ -122,9 +126,16 @@ impl Client {
         server.leader.iter().for_each(|leader| self.api.add_master(&leader.advertise));
     }
 
-    /// Adds the unused contexts to a connection error, since the user may have meant one of them.
+    /// Adds the next step to a connection error: the repair of an untrusted CA, or else the unused
+    /// contexts, since the user may have meant one of them.
     pub(crate) fn suggest_context(&self, failure: Failure) -> Failure {
-        let Some(hint) = &self.context_hint else { return failure };
+        // Once a leader has answered, an untrusted master is not the cause of the failure.
+        let is_untrusted = |it: &&String| self.api.transport().is_untrusted(it);
+        let untrusted = self.masters().iter().find(is_untrusted);
+        let repair = untrusted.filter(|_| self.api.leader().is_none()).map(|address| {
+            format!("the CA of {address} is not trusted; {}", doctor::UNTRUSTED_STEP)
+        });
+        let Some(hint) = repair.as_ref().or(self.context_hint.as_ref()) else { return failure };
         let add = |text: &str| {
             format!(
                 "{text}
@@ -135,7 +146,7 @@ impl Client {
         match failure {
             Failure::NoLeader(text) => Failure::NoLeader(add(&text)),
             // On the host of a secured master, the default address does answer.
-            Failure::Refused(text) if text.starts_with(error::NEEDS_TLS) => {
+            Failure::Refused(text) if repair.is_some() || text.starts_with(error::NEEDS_TLS) => {
                 Failure::Refused(add(&text))
             }
             other => other,

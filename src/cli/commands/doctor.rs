@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use doctor::{Finding, Master, Severity, Survey};
+use ::client::{Request, SendError};
+use doctor::{Finding, Master, ProbeError, Severity, Survey};
 use schema::mesos::Raw;
 use schema::{Server, routes};
 use serde_json::{Value, json};
@@ -34,7 +35,7 @@ pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failu
     }
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     match (count(Severity::Problem), cluster.leader()) {
-        (_, None) => Err(Failure::NoLeader("no master that was asked knows a leader".to_owned())),
+        (_, None) => Err(without_leader(&cluster)),
         (0, Some(_)) if output.is_data() => Ok(()),
         (0, Some(_)) => {
             let (masters, agents) = (
@@ -53,6 +54,17 @@ pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failu
     }
 }
 
+/// Explains why the leader has served no read. Masters that only refuse this client are no outage.
+fn without_leader(cluster: &Survey) -> Failure {
+    if let Some(leader) = cluster.reported_leader() {
+        Failure::NoLeader(format!("master {} leads, but has not served this client", leader.id))
+    } else if cluster.has_refusal() && cluster.masters.iter().all(|it| it.response.is_err()) {
+        Failure::Refused("could not check the cluster".to_owned())
+    } else {
+        Failure::NoLeader("no master that was asked knows a leader".to_owned())
+    }
+}
+
 /// Returns the masters' addresses and the JSON report, for the support bundle.
 pub(super) async fn examine(client: &mut Client) -> Result<(Vec<String>, Value), Failure> {
     let cluster = gather(client).await?;
@@ -68,21 +80,15 @@ fn report(cluster: &Survey, findings: &[Finding]) -> Value {
 
 /// Queries the configured masters, the members that they report, and the leader's lists.
 async fn gather(client: &mut Client) -> Result<Survey, Failure> {
-    let mut cluster = Survey::default();
-    let refusal = probe_all(client, &mut cluster, client.masters().to_vec()).await;
-    // A refusal must not be reported as an unreachable master.
-    if let Some(refusal) = refusal {
-        return Err(Failure::Refused(refusal));
-    }
-    let leader = cluster.leader().map(|leader| leader.advertise.clone());
-    probe_all(client, &mut cluster, leader.into_iter().collect()).await;
+    let mut cluster = find_leader(client).await?;
     if cluster.leader().is_some() {
         let has_failure = cluster.masters.iter().any(|master| master.response.is_err());
         cluster.members = match client.get(routes::list_servers()).await {
             // A rejected certificate ends the call, and the findings name its master.
             Err(Failure::Refused(_)) if has_failure => Vec::new(),
-            // The masters' own reports say why.
+            // The masters' own reports say why. The leader may have died since the first ones.
             Err(Failure::NoLeader(_)) => {
+                cluster = find_leader(client).await?;
                 cluster.is_leader_silent = true;
                 Vec::new()
             }
@@ -92,6 +98,25 @@ async fn gather(client: &mut Client) -> Result<Survey, Failure> {
     let others = cluster.members.iter().filter_map(|member| member.advertise.clone()).collect();
     probe_all(client, &mut cluster, others).await;
     cluster.complete(client).await;
+    Ok(cluster)
+}
+
+/// Queries the configured masters, and the leader that they name.
+async fn find_leader(client: &mut Client) -> Result<Survey, Failure> {
+    let mut cluster = Survey::default();
+    // A refusal must not be reported as an unreachable master.
+    if let Some(refusal) = probe_all(client, &mut cluster, client.masters().to_vec()).await {
+        return Err(Failure::Refused(refusal));
+    }
+    if cluster.leader().is_none() {
+        // The configured masters may be cut off from a majority that has a leader.
+        for server in cluster.masters.iter().filter_map(|it| it.response.as_ref().ok()) {
+            client.add_peers(server);
+        }
+        probe_all(client, &mut cluster, client.masters().to_vec()).await;
+    }
+    let leader = cluster.leader().map(|leader| leader.advertise.clone());
+    probe_all(client, &mut cluster, leader.into_iter().collect()).await;
     Ok(cluster)
 }
 
@@ -121,15 +146,21 @@ async fn probe_all(
 /// Queries one master several times. The fastest round trip gives the best clock estimate.
 async fn probe(client: &Client, address: String) -> (Master, Option<String>) {
     let mut round_trips = Vec::new();
-    let mut response = Err(String::new());
+    let (transport, request) = (client.api().transport(), Request::get(&routes::get_server().path));
+    let mut response = Err(ProbeError::Silent(String::new()));
     let (mut clock_ahead, mut is_denied) = (None, false);
     for _ in 0..ROUNDS {
         let (begin, begin_wall) = (Instant::now(), now());
-        let answer = client.ask(&address, &routes::get_server().path).await;
+        let answer = transport.probe(&address, &request).await;
         is_denied = answer.as_ref().is_ok_and(|it| matches!(it.status.as_u16(), 401 | 403));
-        response = answer.and_then(Client::body).and_then(|body| {
-            serde_json::from_slice::<Raw<Server>>(&body).map_err(|error| error.to_string())
-        });
+        response = match answer {
+            Ok(answer) => decode(answer),
+            Err(it) if transport.is_untrusted(&address) => {
+                Err(ProbeError::Untrusted(it.to_string()))
+            }
+            Err(SendError::Invalid(reason)) => Err(ProbeError::Rejected(reason)),
+            Err(error) => Err(ProbeError::Silent(error.to_string())),
+        };
         let rtt = begin.elapsed();
         let Ok(server) = &response else { break };
         if round_trips.iter().all(|other| rtt < *other) {
@@ -140,8 +171,14 @@ async fn probe(client: &Client, address: String) -> (Master, Option<String>) {
     }
     round_trips.sort_unstable();
     let round_trip = round_trips.get(round_trips.len() / 2).copied();
-    let denial = response.as_ref().err().filter(|_| is_denied).cloned();
+    let denial = response.as_ref().err().filter(|_| is_denied).map(|it| it.text().to_owned());
     (Master { address, response, round_trip, clock_ahead }, denial)
+}
+
+fn decode(answer: ::client::Response) -> Result<Raw<Server>, ProbeError> {
+    let status = answer.status.as_u16();
+    let body = Client::body(answer).map_err(|reason| ProbeError::of_status(status, reason))?;
+    serde_json::from_slice(&body).map_err(|error| ProbeError::Silent(error.to_string()))
 }
 
 fn milliseconds(seconds: f64) -> String {
@@ -155,10 +192,18 @@ fn render(masters: &[Master]) -> String {
 }
 
 fn cells(master: &Master) -> Vec<String> {
-    let Ok(server) = &master.response else {
-        let mut cells = vec![String::new(), "silent".to_owned(), master.address.clone()];
-        cells.resize(8, String::new());
-        return cells;
+    let server = match &master.response {
+        Ok(server) => server,
+        Err(error) => {
+            let role = match error {
+                ProbeError::Untrusted(_) => "untrusted",
+                ProbeError::Rejected(_) => "unknown",
+                ProbeError::Silent(_) => "silent",
+            };
+            let mut cells = vec![String::new(), role.to_owned(), master.address.clone()];
+            cells.resize(8, String::new());
+            return cells;
+        }
     };
     // Adding zero turns -0 into 0.
     let clock = |ahead: f64| format!("{:+}", (ahead * 1000.0).round() + 0.0);
@@ -180,7 +225,7 @@ fn json(master: &Master) -> Value {
         "round_trip_seconds": master.round_trip.map(|rtt| rtt.as_secs_f64()),
         "clock_ahead_seconds": master.clock_ahead,
         "server": master.response.as_ref().ok(),
-        "error": master.response.as_ref().err(),
+        "error": master.response.as_ref().err().map(ProbeError::text),
     })
 }
 
@@ -287,7 +332,7 @@ mod tests {
         };
         let silent = Master {
             address: "192.168.100.102:5050".to_owned(),
-            response: Err("Connection refused".to_owned()),
+            response: Err(ProbeError::Silent("Connection refused".to_owned())),
             round_trip: None,
             clock_ahead: None,
         };

@@ -55,6 +55,17 @@ async fn doctor_reports_a_dead_master_and_its_other_settings() {
     expect_finding(&dev, "", "settings_differ", &text).await;
 }
 
+#[tokio::test]
+async fn a_refused_agent_is_named_with_the_reason() {
+    let mut dev = DevCluster::start(1, 1);
+    let master = Member::Master(0);
+    dev.cluster.signal(master, Signal::KILL).unwrap();
+    dev.cluster.wait_for_exit(&[master], DEADLINE).await.unwrap();
+    dev.cluster.set_flag(master, "require-agent-domain", "true");
+    dev.cluster.start(master).unwrap();
+    expect_finding(&dev, "", "agent_refused", "start the agent with --domain").await;
+}
+
 fn run(dev: &DevCluster, line: &str) -> Output {
     let line = format!("--master {} {line}", dev.cluster.masters()[0]);
     holdfast(&line.split_whitespace().collect::<Vec<_>>())

@@ -63,6 +63,7 @@ pub(super) async fn examine(master: Arc<Master>) -> Vec<Finding> {
     let leader = Leader { address: address.clone(), master };
     let server = leader.read(None, "/api/v1/server").await.map_err(|it| format!("{it:?}"));
     let response = server.map(|it| serde_json::from_value(it).unwrap());
+    let response = response.map_err(doctor::ProbeError::Silent);
     let mut survey = Survey::default();
     survey.masters.push(doctor::Master { address, response, round_trip: None, clock_ahead: None });
     Box::pin(survey.complete(&leader)).await;

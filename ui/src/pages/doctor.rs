@@ -1,7 +1,7 @@
 //! Gathers the input of the checks of `holdfast doctor`, and shows their findings.
 
 use client::Request;
-use doctor::{Finding, Kind, Master, ReadError, Severity, Source, Subject, Survey};
+use doctor::{Finding, Kind, Master, ProbeError, ReadError, Severity, Source, Subject, Survey};
 use futures::future::join_all;
 use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
@@ -34,18 +34,33 @@ pub(super) async fn ask<T: DeserializeOwned>(
     member: &Member,
     route: Endpoint<T>,
 ) -> Result<T, String> {
-    let answer = match &member.advertise {
-        _ if cx.server.iter().any(|own| own.id == member.id) => cx.api.get(route).await,
-        // Waiting for a master that is known to be down would delay every refresh.
-        Some(address) if member.answering != Some(false) => cx.api.at(address, &route.path).await,
-        _ => return Err("no contact".to_owned()),
+    let answer = match address_of(cx, member)? {
+        Some(address) => cx.api.at(address, &route.path).await,
+        None => cx.api.get(route).await,
     };
     answer.map_err(|error| error.message)
 }
 
+/// Returns the address at which to ask a member, or `None` for this master.
+fn address_of<'a>(cx: &Context, member: &'a Member) -> Result<Option<&'a str>, String> {
+    match &member.advertise {
+        _ if cx.server.iter().any(|own| own.id == member.id) => Ok(None),
+        // Waiting for a master that is known to be down would delay every refresh.
+        Some(address) if member.answering != Some(false) => Ok(Some(address)),
+        _ => Err("no contact".to_owned()),
+    }
+}
+
 async fn probe(cx: &Context, member: &Member) -> Master {
     let begin = format::now();
-    let response = ask(cx, member, routes::get_server().returning::<Raw<Server>>()).await;
+    let response = match address_of(cx, member) {
+        Ok(Some(address)) => cx.api.probe(address).await,
+        Ok(None) => {
+            let own = cx.api.get(routes::get_server().returning::<Raw<Server>>()).await;
+            own.map_err(|error| ProbeError::Silent(error.message))
+        }
+        Err(reason) => Err(ProbeError::Silent(reason)),
+    };
     let round_trip = format::now() - begin;
     let time =
         response.as_ref().ok().map(|it| it.time).filter(|_| round_trip < CLOCK_ROUND_TRIP_MAX);

@@ -1,17 +1,27 @@
-//! Reports the agents that do not serve, as the leader classifies them.
+//! Reports the agents that do not serve, as the leader classifies them, and those that it refuses.
 
-use schema::{Absence, AbsenceCause, AbsenceKind, Action, RemedyTopic, rounded_duration};
+use std::collections::BTreeMap;
 
-use super::{NAMED_MAX, short};
+use schema::{
+    Absence, AbsenceCause, AbsenceKind, Action, RefusedAgent, RemedyTopic, rounded_duration,
+};
+
+use super::{NAMED_MAX, listed, manual, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
+
+/// The age in seconds up to which a refusal shows that the agent still runs and retries.
+const REFUSAL_AGE_MAX: f64 = 60.0;
 
 pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
     // A host that has started as another agent has a finding of its own.
     let is_displaced =
         |id: &str| survey.absent_agents.iter().any(|it| it.id == id && it.displaced_by.is_some());
     let all = survey.diagnostics.absences.iter().flatten();
-    let mut all = Vec::from_iter(all.filter(|it| !is_displaced(&it.agent_id)));
+    let (refused, mut all): (Vec<_>, Vec<_>) =
+        all.filter(|it| !is_displaced(&it.agent_id)).partition(|it| {
+            refusal(survey, it).is_some_and(|it| !it.by_address && it.seconds <= REFUSAL_AGE_MAX)
+        });
     all.sort_by_key(|it| it.kind != AbsenceKind::Lost);
     let groups = [
         (Severity::Problem, Kind::AgentAbsent, "are not connected"),
@@ -30,7 +40,29 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
         let message = format!("agents that {state}: {names}{more}");
         Some(Finding::new(severity, kind, Subject::Agents, message, steps))
     });
-    findings.collect()
+    refusals(survey, &refused).chain(findings).collect()
+}
+
+fn refusal<'a>(survey: &'a Survey, absence: &Absence) -> Option<&'a RefusedAgent> {
+    survey.diagnostics.refused_agents.iter().find(|it| it.agent_id == absence.agent_id)
+}
+
+/// Returns one finding for each reason.
+fn refusals(survey: &Survey, refused: &[&Absence]) -> impl Iterator<Item = Finding> {
+    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+    for (absence, found) in refused.iter().filter_map(|it| Some((it, refusal(survey, it)?))) {
+        let name = format!("{} ({})", short(&absence.agent_id), absence.hostname);
+        by_reason.entry(&found.reason).or_default().push(name);
+    }
+    by_reason.into_iter().take(NAMED_MAX).filter_map(|(reason, names)| {
+        let names = listed(names.into_iter())?;
+        let message = format!("agents that run, but that the leader refuses: {names}: {reason}");
+        let step = manual(
+            "remove that cause, on the agent or in the masters' settings (`holdfast settings \
+             list`); start the agent again if it has exited",
+        );
+        Some(Finding::new(Severity::Problem, Kind::AgentRefused, Subject::Agents, message, step))
+    })
 }
 
 fn only_copies<'a>(survey: &'a Survey, absence: &Absence) -> Option<&'a str> {
@@ -58,6 +90,10 @@ fn describe(survey: &Survey, absence: &Absence, now: f64) -> String {
         is_cut_off.then(|| "not connected".to_owned()),
         absence.lost_in.map(|it| format!("awaited for another {}", rounded_duration(it))),
         only_copies(survey, absence).map(|it| format!("with the only copy of {it}")),
+        refusal(survey, absence).map(|it| {
+            let who = if it.by_address { "a connection from its address" } else { "it" };
+            format!("{who} was refused {} ago ({})", rounded_duration(it.seconds), it.reason)
+        }),
     ];
     Vec::from_iter(clauses.into_iter().flatten()).join(", ")
 }

@@ -1,6 +1,6 @@
 //! Checks consensus, and the masters' disks and clocks.
 
-use schema::{Action, Member, MemberRole, Step};
+use schema::{Action, FitnessState, Member, MemberRole, Remedy, Server};
 
 use super::manual;
 use crate::finding::{Finding, Kind, Severity, Subject};
@@ -24,12 +24,11 @@ fn note(message: String, advice: impl Into<String>) -> Finding {
 }
 
 pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
-    let masters = cluster.masters.iter();
-    let mut findings: Vec<Finding> =
-        masters.flat_map(|master| check_master(master, cluster)).collect();
-    findings.extend(leadership(cluster));
+    let mut findings: Vec<Finding> = cluster.servers().flat_map(check_master).collect();
+    findings.extend(followers(cluster));
     let unexplained = cluster.members.iter().filter(|it| !cluster.is_stalled(it.id));
-    findings.extend(unexplained.filter_map(check_member));
+    findings.extend(unexplained.filter_map(|it| check_member(it, cluster)));
+    findings.extend(cluster.diagnostics.pending_masters.iter().map(pending));
     findings.extend(slowest_link(cluster));
     findings.extend(voters(&cluster.members));
     findings.extend(no_backups(cluster));
@@ -57,32 +56,7 @@ fn no_backups(cluster: &Survey) -> Option<Finding> {
     (is_deployed && is_unset).then(|| note(message.to_owned(), advice))
 }
 
-fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
-    let server = match &master.response {
-        Ok(server) => server,
-        Err(_) if is_non_member(&master.address, &cluster.members) => {
-            let message = format!("{} does not answer, and is not a member", master.address);
-            let advice = "remove it from --master or HOLDFAST_MASTER";
-            return vec![note(message, advice)];
-        }
-        Err(reason) => {
-            let message = format!("{} does not answer: {reason}", master.address);
-            let is_here = |it: &&Member| it.advertise.as_ref() == Some(&master.address);
-            if cluster.members.iter().find(is_here).is_some_and(|it| it.answering == Some(true)) {
-                let advice = "it runs and replicates, so check its log, the firewall, packet loss, \
-                              its limit of open files and its certificate";
-                return vec![problem(message, advice)];
-            }
-            let mut steps = vec![manual(
-                "start it, or remove the cause of this error; unless the cluster is self-managed, \
-                 `holdfast init renew` renews its TLS files",
-            )];
-            // Without a leader, no member can be replaced.
-            steps.extend(cluster.leader().map(|_| replacement(&master.address, &cluster.members)));
-            let (kind, subject) = (Kind::Master, Subject::Masters);
-            return vec![Finding::new(Severity::Problem, kind, subject, message, steps)];
-        }
-    };
+fn check_master(server: &Server) -> Vec<Finding> {
     let name = format!("master {}", server.id);
     let mut findings = Vec::new();
     if let Some(error) = &server.snapshot_error {
@@ -98,42 +72,15 @@ fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
     findings
 }
 
-/// Only the operator knows the new host and the directory, so the step has no command for scripts.
-fn replacement(address: &str, members: &[Member]) -> Step {
-    let member = members.iter().find(|it| it.advertise.as_deref() == Some(address));
-    let id = member.map_or_else(|| "ID".to_owned(), |it| it.id.to_string());
-    let host = address.rsplit_once(':').map_or(address, |it| it.0).trim_matches(['[', ']']);
-    manual(format!(
-        "if it is lost, run `holdfast token create --for master --replaces {id}`; see \"Replace a \
-         master\" in docs/operate/hosts.md. A cluster that is not self-managed needs `holdfast \
-         init replace {host} NEW_HOST --out DIR`"
-    ))
+fn pending(it: &Remedy) -> Finding {
+    let message = format!("master {} has joined on {}, but is not a member", it.subject, it.detail);
+    let (kind, steps) = (Kind::MasterPending, it.steps.clone());
+    Finding::new(Severity::Warning, kind, Subject::Masters, message, steps)
 }
 
-/// Returns whether all members' addresses are known and `address` is not one of them.
-fn is_non_member(address: &str, members: &[Member]) -> bool {
-    let is_another = |member: &Member| member.advertise.as_ref().is_some_and(|it| it != address);
-    !members.is_empty() && members.iter().all(is_another)
-}
-
-fn leadership(cluster: &Survey) -> Option<Finding> {
-    let Some(leader) = cluster.leader() else {
-        let start = "start a majority of the masters, and let them reach each other at their peer \
-                     addresses";
-        let recover = "only if a majority is permanently lost, stop all masters and continue from \
-                       the most current one with `holdfast recover --config FILE --dry-run`; if \
-                       none has its data, use `holdfast snapshot restore`, as in \
-                       docs/backups/restoring.md";
-        let steps = if cluster.masters.iter().all(|it| it.response.is_ok())
-            && cluster.servers().any(|it| cluster.is_stalled(it.id))
-        {
-            vec![manual("end the stalls, and the cluster recovers by itself")]
-        } else {
-            vec![manual(start), manual(recover).giving_up_data(true).losing(schema::Loss::Writes)]
-        };
-        let (kind, message) = (Kind::NoLeader, "there is no leader".to_owned());
-        return Some(Finding::new(Severity::Problem, kind, Subject::Masters, message, steps));
-    };
+/// Finds a master that does not follow the leader.
+fn followers(cluster: &Survey) -> Option<Finding> {
+    let leader = cluster.leader()?;
     let mut unexplained = cluster.servers().filter(|it| !cluster.is_stalled(it.id));
     let other = unexplained.find(|it| it.leader.as_ref().is_none_or(|it| it.id != leader.id))?;
     if matches!(&other.members[..], [only] if only.id == other.id) {
@@ -151,7 +98,7 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
     Some(problem(message, advice))
 }
 
-fn check_member(member: &Member) -> Option<Finding> {
+fn check_member(member: &Member, cluster: &Survey) -> Option<Finding> {
     let (id, peer) = (&member.id, &member.peer);
     if member.answering == Some(false) {
         let message = format!("the leader does not reach master {id} at {peer}");
@@ -163,7 +110,11 @@ fn check_member(member: &Member) -> Option<Finding> {
     }
     (member.role == MemberRole::Learner).then(|| {
         let message = format!("master {id} is a learner and has no vote");
-        let step = Action::PromoteMaster { id: *id }.step("make it a voter");
+        let step = if cluster.fitness.values().any(|it| it.state(*id) == FitnessState::Unfit) {
+            manual("make it fit to lead; a master that has joined by token then becomes a voter")
+        } else {
+            Action::PromoteMaster { id: *id }.step("make it a voter")
+        };
         Finding::new(Severity::Note, Kind::Master, Subject::Masters, message, step)
     })
 }
@@ -275,14 +226,6 @@ mod tests {
         };
         problem("takes 200 ms", "fsync_p99_seconds", json!(0.2));
         problem("master 2 does not follow master 1", "leader", Value::Null);
-        check(Severity::Problem, "m2:5050 does not answer: refused", |cluster| {
-            cluster.masters[1].response = Err("refused".to_owned());
-        });
-        check(Severity::Note, "gone:5050 does not answer, and is not a member", |cluster| {
-            let (address, response) = ("gone:5050".to_owned(), Err("refused".to_owned()));
-            let silent = Master { address, response, round_trip: None, clock_ahead: None };
-            cluster.masters.push(silent);
-        });
         check(Severity::Problem, "differ by 2.0 s", |cluster| {
             cluster.masters[0].clock_ahead = Some(2.01);
         });
@@ -292,35 +235,31 @@ mod tests {
         check(Severity::Problem, "lost cluster c1", |cluster| {
             cluster.diagnostics.earlier_cluster = Some("c1".to_owned());
         });
-        let empty = Survey::default();
-        assert!(all(&empty)[0].message.contains("there is no leader"));
+        check(Severity::Warning, "master 101 has joined on m4, but is not a member", |cluster| {
+            let remedy = Remedy::new(schema::RemedyTopic::Other, "101", vec![manual("start it")]);
+            cluster.diagnostics.pending_masters.push(remedy.because("m4".to_owned()));
+        });
     }
 
     #[test]
-    fn advice_without_a_quorum_needs_none() {
-        let mut cluster = healthy();
-        cluster.masters[0].response = Err("refused".to_owned());
-        let advised = |cluster: &Survey| {
-            ["init replace m1 NEW_HOST", "holdfast recover"]
-                .map(|command| all(cluster).iter().any(|it| it.steps.to_string().contains(command)))
-        };
-        assert_eq!(advised(&cluster), [false, false], "it still replicates");
-        cluster.members[0].answering = Some(false);
-        assert_eq!(advised(&cluster), [true, false]);
-        cluster.masters[2].response = Err("refused".to_owned());
-        with(&mut cluster, "leader", Value::Null);
-        assert_eq!(advised(&cluster), [false, true]);
-    }
-
-    #[test]
-    fn a_stall_gets_no_advice_for_a_lost_master() {
+    fn a_stall_explains_the_other_symptoms() {
         let mut cluster = healthy();
         with(&mut cluster, "leader", Value::Null);
         cluster.members[1].answering = Some(false);
         cluster.fitness.entry(2).or_default().stall = Some(schema::MasterStall::default());
         assert!(all(&cluster).is_empty());
-        cluster.is_leader_silent = true;
-        assert!(!all(&cluster)[0].steps.to_string().contains("holdfast recover"));
+    }
+
+    #[test]
+    fn an_unfit_learner_is_not_promoted() {
+        let mut cluster = healthy();
+        cluster.members.push(Member { role: MemberRole::Learner, ..member(4) });
+        let promotes = |it: &Survey| all(it)[0].steps.to_string().contains("server promote");
+        assert!(promotes(&cluster));
+        let faults = vec![schema::FitnessFault::new(schema::FitnessCause::Clock, "why")];
+        let unfit = schema::MasterFitness::new(4, None, faults);
+        cluster.fitness.entry(1).or_default().masters.push(unfit);
+        assert!(!promotes(&cluster));
     }
 
     #[test]

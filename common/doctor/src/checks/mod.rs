@@ -1,15 +1,18 @@
 //! The checks: pure functions from a survey to findings.
 //!
+//! - `reach.rs`: masters that give no status, and a missing leader
 //! - `masters.rs`: consensus, and the masters' disks and clocks
+//! - `rivals.rs`: the masters of another incarnation
 //! - `upgrades.rs`: an unfinished upgrade
 //! - `progress.rs`: stalled masters, and a leader that does not commit
 //! - `fitness.rs`: whether each master could lead
 //! - `certificates.rs`: the certificates of masters and agents
+//! - `credentials.rs`: hosts that accept retired secrets or authorities
 //! - `secrets.rs`: the masters' keys for secrets
 //! - `settings.rs`: settings that differ between masters, or that hosts do not use yet
 //! - `alarms.rs`: the masters' alarms, unfinished restores, and masters that went back in time
 //! - `drills.rs`: failed and overdue drills
-//! - `absences.rs`: agents that do not serve
+//! - `absences.rs`: agents that do not serve, or that the leader refuses
 //! - `healing.rs`: the refusals, failures and losses of `holdfast heal`
 //! - `agents.rs`: agents, their disks and their drains
 //! - `hardware.rs`: machines that have less than is reserved
@@ -25,6 +28,7 @@ mod agents;
 mod alarms;
 pub(crate) mod backups;
 mod certificates;
+mod credentials;
 mod drills;
 mod fitness;
 pub(crate) mod frameworks;
@@ -32,7 +36,9 @@ mod hardware;
 mod healing;
 mod masters;
 mod progress;
+pub(crate) mod reach;
 mod returns;
+mod rivals;
 mod secrets;
 mod services;
 mod settings;
@@ -51,12 +57,18 @@ const NAMED_MAX: usize = 5;
 /// Runs all checks at the Unix time `now`. The most urgent findings come first.
 #[must_use]
 pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
-    let mut findings = progress::all(survey);
+    let mut findings = rivals::all(survey);
+    if rivals::has_conceded(survey) {
+        return findings;
+    }
+    findings.extend(progress::all(survey));
+    findings.extend(reach::all(survey));
     findings.extend(masters::all(survey));
     findings.extend(upgrades::unfinished(survey));
     findings.extend(certificates::all(survey, now));
     findings.extend(fitness::all(survey));
     findings.extend(secrets::all(survey));
+    findings.extend(credentials::all(&survey.diagnostics.credentials));
     findings.extend(settings::all(survey));
     findings.extend(drills::all(survey));
     findings.extend(absences::all(survey, now));

@@ -11,6 +11,7 @@
 //! - `forward/`: sends requests on to the leader
 //! - `elections.rs`: the history of leaders
 //! - `staleness.rs`: headers of stale reads
+//! - `refusals.rs`: the last refusal of each agent
 //! - `returns.rs`: the calls of agents that were marked gone
 //! - `tickets.rs`: one-time tickets for the data of volumes
 //! - `error/`: errors and their status codes
@@ -23,6 +24,7 @@ pub(super) mod forward;
 pub(super) mod negotiate;
 pub(super) mod options;
 pub(super) mod redirect;
+pub(crate) mod refusals;
 pub(crate) mod returns;
 pub(super) mod route;
 pub(super) mod small_call;

@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use agent_protocol::message::MasterMessage;
@@ -21,6 +22,7 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use crate::api::grpc::secrets::SessionToken;
+use crate::api::request::refusals::Attempt;
 use crate::leader::Fenced;
 
 /// The size of a frame header.
@@ -97,6 +99,7 @@ pub(super) struct Outbound {
     /// Yields the error status if the session was rejected. `None` once the trailer is sent.
     close_status: Option<oneshot::Receiver<Status>>,
     token: Option<SessionToken>,
+    attempt: Arc<Attempt>,
 }
 
 impl Outbound {
@@ -104,13 +107,18 @@ impl Outbound {
         messages: mpsc::Receiver<Fenced>,
         reason: oneshot::Receiver<Status>,
         token: Option<SessionToken>,
+        attempt: Arc<Attempt>,
     ) -> Self {
-        Self { messages, close_status: Some(reason), token }
+        Self { messages, close_status: Some(reason), token, attempt }
     }
 
     fn push(&self, message: &Fenced, out: &mut Vec<u8>) {
         if let (Some(token), MasterMessage::Welcome { agent_id, .. }) = (&self.token, &*message.1) {
             token.admit(agent_id);
+        }
+        // A refusal with a delay only staggers the agents.
+        if let MasterMessage::Refused { reason, retry_after: None, .. } = &*message.1 {
+            self.attempt.refuse(reason);
         }
         append(&master_to_wire(&message.0, &message.1), out);
     }
@@ -161,7 +169,7 @@ fn append(message: &impl Message, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use agent_protocol::message::Fence;
+    use agent_protocol::message::{Fence, Retry};
     use http_body_util::{BodyExt as _, Full};
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -171,6 +179,7 @@ mod tests {
     use tonic::{Code, Streaming};
 
     use super::*;
+    use crate::state::command::SourceAddr;
 
     /// Decodes a stream delivered in chunks of `piece` bytes, up to the first error.
     fn read(stream: &[u8], piece: usize) -> (Vec<Bytes>, Option<BadFrame>) {
@@ -231,6 +240,21 @@ mod tests {
         assert!(inbound.pop().unwrap().unwrap().is_unique());
     }
 
+    #[test]
+    fn the_leaders_refusal_is_recorded_unless_it_is_a_delay() {
+        let cluster_id = ClusterId::parse("c").unwrap();
+        let fence = Fence { cluster_id, incarnation: Incarnation(1), term: Term(2) };
+        let attempt = Attempt::new(&Arc::default(), &SourceAddr("10.0.0.4:1".into()));
+        let (messages, status) = (mpsc::channel(1).1, oneshot::channel().1);
+        let outbound = Outbound::new(messages, status, None, Arc::clone(&attempt));
+        for (reason, retry_after) in [("why", None), ("busy", Some(std::time::Duration::ZERO))] {
+            let (reason, retry) = (reason.to_owned(), Retry::Later);
+            let refusal = MasterMessage::Refused { reason, retry, end_tasks: false, retry_after };
+            outbound.push(&(fence.clone(), refusal.into()), &mut Vec::new());
+            assert_eq!(attempt.last_reason().as_deref(), Some("why"));
+        }
+    }
+
     #[tokio::test]
     async fn tonic_decodes_messages_and_status() {
         let cluster_id = ClusterId::parse("c").unwrap();
@@ -242,7 +266,8 @@ mod tests {
         drop(sender);
         close_status.send(Status::permission_denied("not for rôle 'ads'\n")).unwrap();
 
-        let sent = Outbound::new(messages, reason, None).collect().await.unwrap();
+        let attempt = Attempt::new(&Arc::default(), &SourceAddr("unknown".into()));
+        let sent = Outbound::new(messages, reason, None, attempt).collect().await.unwrap();
         let status = Status::from_header_map(sent.trailers().unwrap()).unwrap();
         assert_eq!(status.code(), Code::PermissionDenied);
         assert_eq!(status.message(), "not for rôle 'ads'\n");

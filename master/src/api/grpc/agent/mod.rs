@@ -19,13 +19,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use agent_protocol::message::AgentMessage;
+use agent_protocol::rivals::Sighting;
 use axum::body::Body;
 use bytes::Bytes;
 use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use hyper::body::Body as _;
-use proto::convert::agent::{ACCEPTS_HEARTBEATS, ACCEPTS_USAGE, MASTER_HOSTNAME, TERM};
+use proto::convert::agent::{
+    ACCEPTS_HEARTBEATS, ACCEPTS_USAGE, LABEL, MASTER_HOSTNAME, SIGHTING, TERM,
+};
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
 use resources::types::id::{Principal, Term};
@@ -33,7 +36,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::server::NamedService;
-use tonic::{Extensions, Status};
+use tonic::{Code, Extensions, Status};
 
 use self::admission::Admission;
 use self::frames::{Inbound, Outbound};
@@ -41,6 +44,7 @@ use self::queue::{ReconnectQueue, ReconnectSlot};
 use super::secrets::{SessionToken, Tokens};
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
+use crate::api::request::refusals::{Attempt, Refusals};
 use crate::api::request::returns::Returns;
 use crate::config::Config;
 use crate::leader::{Handle, Leadership};
@@ -62,6 +66,7 @@ const SERVES_NAMES_KEY: &str = "holdfast-serves-names";
 pub(crate) struct AgentGrpcService {
     handle: Handle,
     admission: Arc<Admission>,
+    refusals: Arc<Refusals>,
     queue: Arc<ReconnectQueue>,
     hostname: Option<HeaderValue>,
     pub(crate) tokens: Tokens,
@@ -77,10 +82,12 @@ impl AgentGrpcService {
         config: &Config,
         audit_buffer: Arc<AuditBuffer>,
         returns: Arc<Returns>,
+        refusals: Arc<Refusals>,
     ) -> Self {
         Self {
             admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer, returns)),
             handle,
+            refusals,
             tokens: Tokens::default(),
             queue: ReconnectQueue::new(config.agent_ping_timeout),
             hostname: HeaderValue::from_str(&config.description.hostname)
@@ -107,10 +114,26 @@ impl AgentGrpcService {
         let (head, body) = request.into_parts();
         let source = source(&head.extensions);
         let certified = head.extensions.get::<ClientCertified>().cloned();
+        let sighting = head.headers.get(SIGHTING).map(parse_sighting);
         let header = authorization(&MetadataMap::from_headers(head.headers))?;
-        let principal =
-            self.admission.identify(&source, certified.as_ref(), header.as_deref()).await?;
-        let term = self.check_leader().await?;
+        let attempt = Attempt::new(&self.refusals, &source);
+        let identity = self.admission.identify(&source, certified.as_ref(), header.as_deref());
+        let principal = identity.await.inspect_err(|status| {
+            if status.code() != Code::Unavailable {
+                attempt.refuse(status.message());
+            }
+        })?;
+        let leading = self.check_leader().await;
+        let label = self.handle.label().and_then(|it| HeaderValue::try_from(it.to_string()).ok());
+        let term = leading.map_err(|status| with_label(status, label.as_ref()))?;
+        // An agent would take a leader without a label for one of an earlier release.
+        let label = label.ok_or_else(|| Status::unavailable("a new incarnation is starting"))?;
+        if let Some(sighting) = sighting.transpose()? {
+            let (admission, id) = (&self.admission, &sighting.checkpoint_id);
+            admission.check_not_revoked(&source, certified.as_ref())?;
+            admission.check_owner(&source, principal.as_ref(), id)?;
+            self.handle.report_sighting(sighting).await;
+        }
         let (close_status, close_receiver) = oneshot::channel();
         let slot = self.queue.join();
         let wait_ms = slot.wait_ms();
@@ -121,6 +144,7 @@ impl AgentGrpcService {
             certified,
             source: source.clone(),
             admission: Arc::clone(&self.admission),
+            attempt: Arc::clone(&attempt),
             close_status: Some(close_status),
             _slot: slot,
         });
@@ -129,13 +153,15 @@ impl AgentGrpcService {
             .open_session(principal, source, reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
-        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver, token)));
+        let outbound = Outbound::new(messages, close_receiver, token, attempt);
+        let mut response = Response::new(Body::new(outbound));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         let mut wait_ms = HeaderValue::from(wait_ms);
         // The value differs between responses, so keep it out of the HPACK table.
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
         response.headers_mut().insert(TERM, term.0.into());
+        response.headers_mut().insert(LABEL, label);
         for key in [ACCEPTS_USAGE, ACCEPTS_HEARTBEATS, SERVES_NAMES_KEY] {
             response.headers_mut().insert(key, HeaderValue::from_static("1"));
         }
@@ -167,6 +193,19 @@ impl AgentGrpcService {
     }
 }
 
+fn parse_sighting(json: &HeaderValue) -> Result<Sighting, Status> {
+    let sighting = serde_json::from_slice(json.as_bytes()).ok().filter(Sighting::is_valid);
+    sighting.ok_or_else(|| Status::invalid_argument(format!("invalid {SIGHTING}")))
+}
+
+/// Adds the label to a follower's answer, by which an agent can tell whose leader it names.
+fn with_label(mut status: Status, label: Option<&HeaderValue>) -> Status {
+    if let Some(label) = label.and_then(|it| MetadataValue::try_from(it.as_bytes()).ok()) {
+        status.metadata_mut().insert(LABEL, label);
+    }
+    status
+}
+
 /// The inbound half of an agent's stream.
 struct Reader {
     body: Body,
@@ -175,6 +214,7 @@ struct Reader {
     certified: Option<ClientCertified>,
     source: SourceAddr,
     admission: Arc<Admission>,
+    attempt: Arc<Attempt>,
     /// Receives the closing status when a message is forbidden or cannot be decoded.
     close_status: Option<oneshot::Sender<Status>>,
     _slot: ReconnectSlot,
@@ -196,6 +236,7 @@ impl Stream for Reader {
                 status
             }
         };
+        self.attempt.refuse(status.message());
         // The receiver is dropped only with the stream.
         drop(self.close_status.take().map(|close_status| close_status.send(status)));
         Poll::Ready(None)
@@ -223,6 +264,7 @@ impl Reader {
     /// Authorizes a registration. Later messages concern the same agent and need no check.
     fn authorize(&self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
+        self.attempt.identify(&registration.checkpoint_id);
         self.admission.authorize(
             &self.source,
             self.principal.as_ref(),
