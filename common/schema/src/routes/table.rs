@@ -22,6 +22,8 @@ const LOST: &str = "Proceeds only while `doctor` advises this step, for the loss
                     one is given. Confirms that its machine is off.";
 const FORCE_STOP: &str = "Overrides the disruption budget.";
 const FORCE_DESTROY: &str = "Also destroys or trashes a volume whose directory is missing.";
+const JOIN_DRY_RUN: &str = "Only checks the join, and returns a `DryRun`. With a token for a master \
+                            and an agent, checks the agent as if its master had joined.";
 const TOO_LATE: &str = "The state is `FINISHED` if it was too late.";
 
 routes! {
@@ -66,6 +68,9 @@ routes! {
         /// Keep a copy of a volume, or finish the restore
         DecideRestore: POST "/api/v1/restore", ReadWrite, Leader,
             decide_restore(body: RestoreDecision) -> RestoreStatus | RestoreStatus;
+        /// Make these masters the cluster, although those of another incarnation have had agents
+        ClaimAgents: POST "/api/v1/restore/claim", ReadWrite, Leader,
+            claim_agents(body: ClaimAgents) -> RestoreStatus | RestoreStatus;
     }
     "servers" {
         /// Read this master's status
@@ -183,6 +188,7 @@ routes! {
         JoinAgent: POST "/api/v1/join", Open, Leader,
             join_agent(body: JoinRequest) -> JoinResponse
             .describe("With the credential of an agent from `init`, the host keeps its principal.")
+            .query::<bool>("dry_run", JOIN_DRY_RUN)
             .errors(&[409, 504]);
         /// Create a master's join token
         CreateMasterToken: POST "/api/v1/master-tokens", ReadWrite, Leader,
@@ -211,6 +217,17 @@ routes! {
         /// Issue a client's certificate
         IssueCertificate: POST "/api/v1/ca/issue", ReadWrite, Leader,
             issue_certificate(body: IssueCertificate) -> CertificateChain.errors(&[409]);
+        /// Read the authorities and addresses that a client should save
+        GetConnection: GET "/api/v1/connection", ReadOnly, Leader,
+            get_connection() -> ConnectionSettings;
+        /// Announce the masters' next addresses to clients
+        AnnounceAddresses: POST "/api/v1/connection/addresses", ReadWrite, Leader,
+            announce_addresses(body: AnnounceAddresses) -> ConnectionSettings.errors(&[409, 504]);
+        /// List the package's timers, and what each has yet to learn
+        ListTimers: GET "/api/v1/timers", ReadWrite, Leader, list_timers() -> Vec<TimerStatus>;
+        /// Report the settings that a timer has saved
+        ReportTimer: POST "/api/v1/timers", ReadWrite, Leader,
+            report_timer(body: ReportTimer) -> Empty.errors(&[409, 504]);
         /// Renew an agent's certificate
         RenewCertificate: POST "/api/v1/join/renew", Open, Leader,
             renew_certificate(body: RenewCertificate) -> CertificateChain.errors(&[409]);

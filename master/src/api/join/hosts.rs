@@ -7,11 +7,14 @@ use std::time::{Duration, SystemTime};
 use axum::response::Response;
 use http::header::AUTHORIZATION;
 use resources::types::id::Principal;
-use schema::{CertificateChain, JoinRequest, JoinResponse, RenewCertificate};
-use tls::join::{Issued, JoinToken, SigningRequest, Subject};
+use schema::{CertificateChain, DryRun, JoinRequest, JoinResponse, RenewCertificate};
+use tls::join::{Issued, JoinToken, Purpose, SigningRequest, Subject};
 
 use super::issuer::{self, IssuerFiles};
-use super::{body, certified, check_not_master, pending_masters, propose, refused, wall_time};
+use super::{
+    body, certified, check_not_master, json, pending_masters, propose, refuse_options_except,
+    refused, unstarted, wall_time,
+};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
@@ -58,11 +61,19 @@ impl Candidate {
         Ok(Self { view, claim, signing, source })
     }
 
-    /// Returns the state after the command. Every check comes before the proposal, so that a
-    /// refusal does not use up the token.
-    pub(super) fn draft(&self, command: &TokenCommand) -> Result<State, TokenRefusal> {
+    /// Returns the state after the commands. Every check comes before their proposal, so that a
+    /// refusal neither uses up the token nor ends an earlier join.
+    pub(super) fn draft(&self, commands: &[TokenCommand]) -> Result<State, TokenRefusal> {
         let mut draft = State::clone(&self.view.state);
-        draft.change_token(wall_time(), command).map(|()| draft)
+        commands.iter().try_for_each(|it| draft.change_token(wall_time(), it)).map(|()| draft)
+    }
+
+    /// Returns the record that this token, key and host have already made, unless it is revoked.
+    fn earlier_use(&self) -> Option<&Token> {
+        let TokenUse { id, digest, host, key, .. } = &self.claim;
+        let token = self.view.state.token(id).filter(|it| it.is_joined_agent())?;
+        let is_same = token.key.as_ref() == Some(key) && token.host.as_ref() == Some(host);
+        (is_same && token.digest == *digest).then_some(token)
     }
 
     pub(super) fn check_source(&self, request: &ApiRequest) -> Result<(), TokenRefusal> {
@@ -71,39 +82,38 @@ impl Candidate {
 }
 
 pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
-    let body: JoinRequest = body(request).await?;
+    refuse_options_except(request, &["dry_run"])?;
+    let (mut body, is_dry_run): (JoinRequest, _) = (json(request).await?, request.flag("dry_run")?);
     let refuse = |refusal| refused(app, request, refusal);
+    // A token for both is checked before its master has a certificate to present.
+    let both = body.token.parse::<JoinToken>().ok();
+    let both = both.filter(|it| is_dry_run && it.purpose() == Purpose::Both);
+    if let Some(both) = &both {
+        body.token = both.for_agent().to_string();
+    }
     let candidate = Candidate::read(app, request, &body).await?;
-    let TokenUse { id, host, key, .. } = candidate.claim.clone();
-    let earlier = body.certificate.as_deref().and_then(Issued::from_pem);
-    if earlier.as_ref().is_some_and(|it| it.grant.token_id == id) {
-        return Err(refuse(TokenRefusal::Used));
-    }
-    let earlier = earlier.filter(|it| it.leaf.key == key && !it.is_from_init);
-    let previous = previous_principal(app, request, earlier).await?;
-    let claim = TokenUse { previous, ..candidate.claim.clone() };
-    // Whoever has a master's key gains nothing from another certificate for that host.
-    let master = certified(request).and_then(|it| it.master.as_ref());
-    let is_beside_master = master.is_some_and(|it| it.names.first() == Some(&host));
-    let command = if is_beside_master {
-        TokenCommand::UseBesideMaster(claim)
-    } else {
-        TokenCommand::Use(claim)
-    };
-    let draft = candidate.draft(&command).map_err(refuse)?;
-    if !is_beside_master {
-        check_not_master(app, &host).map_err(refuse)?;
-        if pending_masters(app, &draft).iter().any(|(_, it)| it.host.as_ref() == Some(&host)) {
-            return Err(refuse(TokenRefusal::MasterHost(host)));
+    let (commands, used) = match candidate.earlier_use() {
+        // A repeat needs no log entry. Like a renewal, it rests on the key, so it has no expiry.
+        Some(used) => {
+            if used.kind == TokenKind::Agent {
+                check_not_master(app, &candidate.claim.host).map_err(refuse)?;
+            }
+            (Vec::new(), used.clone())
         }
-    }
+        None => plan(app, request, &body, &candidate, both.is_some()).await?,
+    };
     candidate.check_source(request).map_err(refuse)?;
-    let Candidate { view, signing, .. } = candidate;
-    let used = draft.token(&id).ok_or_else(|| refuse(TokenRefusal::Unknown))?;
+    let Candidate { view, signing, claim: TokenUse { id, host, .. }, .. } = candidate;
     check_has_left(&view, used.principal.as_ref(), &host).await.map_err(refuse)?;
     let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
-    issue(&files, used, &signing).map_err(refuse)?;
-    propose(app, request, command).await?;
+    issue(&files, &used, &signing).map_err(refuse)?;
+    if is_dry_run {
+        let verdict = DryRun { dry_run: true, would_be_accepted: true, ..DryRun::default() };
+        return respond::json(request, &verdict);
+    }
+    for command in commands {
+        propose(app, request, command).await?;
+    }
 
     // From now on a rotation waits for this host, so the files cannot fall two phases behind.
     let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
@@ -112,10 +122,49 @@ pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response
         certificate: issue(&files, &token, &signing).map_err(refuse)?,
         authorities: files.authorities.pem(),
         masters: app.handle.members().into_iter().filter_map(|it| it.advertise).collect(),
-        credentials: files.credentials,
+        credentials: crate::auth::Credentials::without_retired(
+            files.credentials,
+            &app.config.authenticator.principals().accounts().rotated,
+        ),
         acls: files.acls,
     };
     respond::json(request, &response)
+}
+
+/// Returns the commands of an agent's first request with a token, and the record that they make.
+async fn plan(
+    app: &App,
+    request: &ApiRequest,
+    body: &JoinRequest,
+    candidate: &Candidate,
+    assumes_master: bool,
+) -> Result<(Vec<TokenCommand>, Token), ApiError> {
+    let refuse = |refusal| refused(app, request, refusal);
+    let TokenUse { id, host, key, .. } = &candidate.claim;
+    let earlier = body.certificate.as_deref().and_then(Issued::from_pem);
+    let earlier = earlier.filter(|it| it.leaf.key == *key && !it.is_from_init);
+    let previous = previous_principal(app, request, earlier).await?;
+    let claim = TokenUse { previous, ..candidate.claim.clone() };
+    let ended = unstarted::agent(&candidate.view.state, &claim);
+    let mut commands = Vec::from_iter(ended.map(|it| TokenCommand::Revoke(it.id.clone())));
+    // Whoever has a master's key gains nothing from another certificate for that host.
+    let master = certified(request).and_then(|it| it.master.as_ref());
+    let is_beside_master =
+        assumes_master || master.is_some_and(|it| it.names.first() == Some(host));
+    commands.push(if is_beside_master {
+        TokenCommand::UseBesideMaster(claim)
+    } else {
+        TokenCommand::Use(claim)
+    });
+    let draft = candidate.draft(&commands).map_err(refuse)?;
+    if !is_beside_master {
+        check_not_master(app, host).map_err(refuse)?;
+        if pending_masters(app, &draft).iter().any(|(_, it)| it.host.as_ref() == Some(host)) {
+            return Err(refuse(TokenRefusal::MasterHost(host.clone())));
+        }
+    }
+    let used = draft.token(id).cloned().ok_or_else(|| refuse(TokenRefusal::Unknown))?;
+    Ok((commands, used))
 }
 
 /// Returns the principal that a host has had: from an earlier token, or from `holdfast init`.

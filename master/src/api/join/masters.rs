@@ -10,7 +10,9 @@ use raft::Role;
 use schema::{JoinRequest, MasterFiles, build};
 
 use super::hosts::Candidate;
-use super::{authorize_control, body, certified, is_on, manager, propose, refuse_options, refused};
+use super::{
+    authorize_control, body, certified, is_on, manager, propose, refuse_options, refused, unstarted,
+};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::ApiError;
@@ -19,6 +21,7 @@ use crate::api::write::admin;
 use crate::auth::Action;
 use crate::authorities::store::{Store, read};
 use crate::config::Config;
+use crate::rotated_secrets;
 use crate::state::agents::tokens::{RotationStep, TokenCommand, TokenKind, TokenRefusal, TokenUse};
 
 pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
@@ -29,11 +32,18 @@ pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response
     let agent = certified(request).and_then(|it| it.issued.as_ref());
     let agent = agent.and_then(|it| app.handle.token(&it.grant.token_id));
     let previous = agent.filter(|it| it.is_joined()).and_then(|it| it.principal);
-    let mut others = candidate.view.state.tokens().filter(|it| it.principal != previous);
+    let (claim, state) = (TokenUse { previous, ..candidate.claim.clone() }, &candidate.view.state);
+    // Clients would take the certificate of any other agent for this master's, even once it is
+    // revoked. So only an operator may end the join of an agent that was not beside a master.
+    let agent =
+        unstarted::agent(state, &claim).filter(|it| it.kind == TokenKind::AgentBesideMaster);
+    let ended = unstarted::masters(app, state, &claim).into_iter().chain(agent);
+    let mut commands = Vec::from_iter(ended.map(|it| TokenCommand::Revoke(it.id.clone())));
+    commands.push(TokenCommand::UseForMaster(claim.clone()));
+    let draft = candidate.draft(&commands).map_err(refuse)?;
+    let mut others = draft.tokens().filter(|it| it.principal != claim.previous);
     let unproven = others
         .find(|it| it.is_joined() && it.principal.is_some() && it.host.as_ref() == Some(host));
-    let command = TokenCommand::UseForMaster(TokenUse { previous, ..candidate.claim.clone() });
-    let draft = candidate.draft(&command).map_err(refuse)?;
     candidate.check_source(request).map_err(refuse)?;
     let Some(TokenKind::Master { id, replaces }) = draft.token(token_id).map(|it| it.kind) else {
         return Err(refuse(TokenRefusal::ForAgent));
@@ -55,7 +65,9 @@ pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response
         return Err(refuse(TokenRefusal::JoinedHost(host.clone(), agent.id.clone())));
     }
     files(app).await?;
-    propose(app, request, command).await?;
+    for command in commands {
+        propose(app, request, command).await?;
+    }
 
     // From now on a rotation waits for this host, so the files cannot fall two phases behind.
     let (config, files) = files(app).await?;
@@ -100,7 +112,8 @@ type Files = (String, BTreeMap<String, String>);
 async fn files(app: &App) -> Result<Files, ApiError> {
     // A master without a key that the secrets need would never become fit.
     if let Some(error) = app.secret_keys().await.error {
-        return Err(ApiError::Internal(format!("cannot pass on the secrets' key: {error}")));
+        let hint = "Give the leader that key first; see \"Keys\" in docs/backups/restoring.md";
+        return Err(ApiError::conflict(format!("Cannot pass on the secrets' key: {error}"), hint));
     }
     let config = Arc::clone(&app.config);
     let read = manager(app)?.with_store(move |store| read_files(&config, store)).await;
@@ -129,6 +142,11 @@ fn read_files(config: &Config, store: &Store) -> Result<Files, String> {
         if path.extension().is_some_and(|it| it == "pem" || it == "json" || it == "toml") {
             files.insert(format!("issuer/{}", entry.file_name().display()), read(&path)?);
         }
+    }
+    // The copy on the disk may be a moment behind.
+    let rotated = &config.authenticator.principals().accounts().rotated;
+    if !rotated.is_empty() {
+        files.insert(format!("issuer/{}", rotated_secrets::FILE), rotated_secrets::render(rotated));
     }
     Ok((config.config_file.as_deref().map(read).transpose()?.unwrap_or_default(), files))
 }

@@ -4,15 +4,19 @@
 //! - `hosts.rs`: the routes for agents, which take a token or a key instead of credentials
 //! - `masters.rs`: gives a joining master its files
 //! - `promotion.rs`: makes that master a voter
+//! - `unstarted.rs`: joins whose process has never run
 //! - `ca.rs`: rotates the authorities, and issues the certificates of clients
+//! - `clients.rs`: the authorities and addresses that clients learn, and the reports of timers
 //! - `issuer.rs`: the files of the intermediate authority, and the check of its certificates
 
 pub(crate) mod ca;
+pub(crate) mod clients;
 pub(crate) mod hosts;
 pub(crate) mod issuer;
 pub(crate) mod masters;
 pub(crate) mod promotion;
 pub(crate) mod tokens;
+pub(crate) mod unstarted;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -30,18 +34,26 @@ use crate::state::State;
 use crate::state::agents::tokens::{Token, TokenCommand, TokenRefusal};
 use crate::state::command::{CommandKind, Rejection, level};
 
-fn wall_time() -> Timestamp {
+pub(super) fn wall_time() -> Timestamp {
     Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 async fn body<T: DeserializeOwned>(request: &mut ApiRequest) -> Result<T, ApiError> {
     refuse_options(request)?;
+    json(request).await
+}
+
+async fn json<T: DeserializeOwned>(request: &mut ApiRequest) -> Result<T, ApiError> {
     negotiate::json_object(&request.bytes().await?).map_err(|it| ApiError::invalid("body", it))
 }
 
-/// These routes have no dry run, and must not execute a call that asks for one.
+/// A route without a dry run must not execute a call that asks for one.
 fn refuse_options(request: &ApiRequest) -> Result<(), ApiError> {
-    match request.query()?.keys().next() {
+    refuse_options_except(request, &[])
+}
+
+fn refuse_options_except(request: &ApiRequest, known: &[&str]) -> Result<(), ApiError> {
+    match request.query()?.keys().find(|it| !known.contains(&it.as_str())) {
         Some(name) => Err(ApiError::bad_request(format!("Unknown query parameter '{name}'"))),
         None => Ok(()),
     }

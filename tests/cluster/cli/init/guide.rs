@@ -90,6 +90,22 @@ impl Secured {
             fs::write(path, text).unwrap();
         }
         self.work.run(&line);
+        self.check_repeated_joins(&line);
+    }
+
+    /// `line` has joined the host 127.0.0.20, whose agent has never run.
+    fn check_repeated_joins(&self, line: &str) {
+        let written = || {
+            let result = self.work.run(&format!("{line} -o json"));
+            serde_json::from_str::<Value>(&result).unwrap()["written"].clone()
+        };
+        assert_eq!(written(), serde_json::json!([]));
+        // The command was killed before its last file.
+        fs::remove_file(self.work.path("retried/agent/host.pem")).unwrap();
+        assert_eq!(written(), serde_json::json!(["agent/host.pem"]));
+        let token = self.work.run("token create --host 127.0.0.20");
+        self.work.run(&self.join_line("127.0.0.1", &token, "reinstalled"));
+        self.work.assert_fails(line, "was revoked");
     }
 
     /// Master 5 is configured but never starts, so master 6 finds master 3 at its address.

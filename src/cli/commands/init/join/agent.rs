@@ -4,13 +4,17 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use client::{Error, StatusCode};
 use edge::address::Address;
-use schema::routes;
-use tls::join::{Authorities, Issued, JoinToken, Purpose, SigningRequest};
+use schema::{JoinRequest, routes};
+use tls::join::{Authorities, Issued, JoinToken, Purpose, SigningRequest, generate_key};
 use toml_edit::{DocumentMut, Item, value};
 
-use super::{Identity, Joined, Session, allow_for_nat, pending_key, read, refused};
+use super::{
+    Identity, Joined, Session, allow_for_nat, check_own_files, pending_key, read, refused, send,
+};
 use crate::AGENT;
+use crate::cli::client::error;
 use crate::cli::commands::init::configs::{self, Paths};
 use crate::cli::commands::init::directory::Directory;
 use crate::cli::commands::init::inventory::{Host, Inventory};
@@ -44,19 +48,43 @@ fn read_identity(session: &Session<'_>) -> Result<Identity, Failure> {
     })
 }
 
+/// Removes the host's certificate if it is from this token, and returns whether it was. Masters up
+/// to 0.6.0 refuse a repeat that has it.
+fn take_own_certificate(identity: &mut Identity, token: &JoinToken) -> bool {
+    let is_own = |it: Issued| it.grant.token_id == token.id();
+    identity.certificate.take_if(|it| Issued::from_pem(it).is_some_and(is_own)).is_some()
+}
+
+/// Checks the agent's half of a token for both, without using the token or writing a file.
+pub(super) async fn check(session: &Session<'_>, both: &JoinToken) -> Result<(), Failure> {
+    let (token, mut identity) = (both.for_agent(), read_identity(session)?);
+    read(&session.flags.out, CONFIG, |text| configs::editable(Kind::Agent, text))?;
+    take_own_certificate(&mut identity, &token);
+    let key = session.known_key(Kind::Agent, &identity)?;
+    let key = key.map_or_else(generate_key, Ok).map_err(refused)?;
+    let (client, request) = session.prepare((Kind::Agent, &token), identity, &key)?;
+    let request = JoinRequest { token: both.to_string(), ..request };
+    match send(&client, routes::join_agent(&request).flag("dry_run", true)).await {
+        // Masters up to 0.6.0 have no dry run. Any other bad request fails for the master too.
+        Err(Error::Refused(it)) if it.status == StatusCode::BAD_REQUEST => Ok(()),
+        result => result.map(drop).map_err(|it| error::of_call(it, client.masters())),
+    }
+}
+
 pub(super) async fn join(session: &Session<'_>, token: JoinToken) -> Result<Joined, Failure> {
     let (flags, mut identity) = (session.flags, read_identity(session)?);
     let old = read(&flags.out, CONFIG, |text| configs::editable(Kind::Agent, text))?;
     let (token, port) = if token.purpose() == Purpose::Both {
-        // The master's half of this command can be repeated, so this half must not be refused.
-        let token = token.for_agent();
-        let is_own = |it: Issued| it.grant.token_id == token.id();
-        identity.certificate.take_if(|it| Issued::from_pem(it).is_some_and(is_own));
-        (token, flags.port.map(|it| it.saturating_add(1)))
+        (token.for_agent(), flags.port.map(|it| it.saturating_add(1)))
     } else {
         (token, flags.port)
     };
+    let is_done = take_own_certificate(&mut identity, &token) && old.is_some();
     let has_run = identity.certificate.is_some();
+    if is_done {
+        check_own_files(old.as_ref().and_then(|it| it.get("listen")?.as_str()))?;
+    }
+    // A repeat asks too, because only the masters know of a revocation.
     let (joined, key) =
         session.exchange((Kind::Agent, &token), identity, routes::join_agent).await?;
     let issued = Issued::from_pem(&joined.certificate);
@@ -64,15 +92,17 @@ pub(super) async fn join(session: &Session<'_>, token: JoinToken) -> Result<Join
     let host: Host = grant.host.parse().map_err(refused)?;
 
     let mut dir = Directory::create(&flags.out)?;
-    dir.write_once(KEY, |_| Ok(key))?;
-    dir.remove(&pending_key(Kind::Agent))?;
-    dir.write(AUTHORITIES, &joined.authorities)?;
-    dir.write_once("agent/credentials.json", |_| Ok(joined.credentials.clone()))?;
-    dir.write_once("agent/acls.json", |_| Ok(joined.acls.clone()))?;
-    let config = config(session, &dir, old, (&host, port), &joined.masters);
-    dir.write(CONFIG, &configs::with_host_in_header(&config.to_string(), &host))?;
-    // Last, because an interrupted command can repeat its token until the certificate is there.
-    dir.write(CERTIFICATE, &joined.certificate)?;
+    if !is_done {
+        dir.write_once(KEY, |_| Ok(key))?;
+        dir.remove(&pending_key(Kind::Agent))?;
+        dir.write(AUTHORITIES, &joined.authorities)?;
+        dir.write_once("agent/credentials.json", |_| Ok(joined.credentials.clone()))?;
+        dir.write_once("agent/acls.json", |_| Ok(joined.acls.clone()))?;
+        let config = config(session, &dir, old, (&host, port), &joined.masters);
+        dir.write(CONFIG, &configs::with_host_in_header(&config.to_string(), &host))?;
+        // Last, because it tells a repeated command that the files are complete.
+        dir.write(CERTIFICATE, &joined.certificate)?;
+    }
     let path = dir.path(CONFIG);
     let update = async {
         let (flags, _) = AGENT.parse_alone(&[format!("--config={path}")])?;

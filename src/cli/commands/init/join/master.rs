@@ -13,7 +13,10 @@ use tls::join::{Authorities, JoinToken, Leaf, Subject, generate_key};
 use toml::{Table, Value};
 use toml_edit::{DocumentMut, value};
 
-use super::{Identity, Joined, SYSTEM_DIR, Session, allow_for_nat, pending_key, read, refused};
+use super::{
+    Identity, Joined, SYSTEM_DIR, Session, allow_for_nat, check_own_files, pending_key, read,
+    refused,
+};
 use crate::cli::commands::init::authority::Authority;
 use crate::cli::commands::init::configs::{self, Paths, SECRETS_KEY};
 use crate::cli::commands::init::directory::Directory;
@@ -39,6 +42,7 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
         return Err(Failure::Usage(format!("join: a master's port must be at most {PORT_MAX}")));
     }
     let dir = if is_done {
+        check_own_files(old.get("listen").and_then(Value::as_str))?;
         Directory::open(&flags.out)?
     } else {
         let has_data = WorkDir(&work_dir).has_data();
@@ -92,7 +96,7 @@ pub(crate) fn install(file: &Path, saved: &MasterFiles, port: u16) -> Result<(),
     // The same id means that this command is being repeated.
     if has_data && old.get("id").and_then(Value::as_integer) != saved.id.try_into().ok() {
         return Err(Failure::Refused(format!(
-            "{} has a master's data, so this host has its keys too; leave out --keys and --host",
+            "{} has a master's data, but no usable config file; repair that, or move the data away",
             work_dir.display()
         )));
     }

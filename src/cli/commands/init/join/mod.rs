@@ -1,5 +1,6 @@
 //! `holdfast join`: exchanges a token for a host's files, in the layout of `init`. A refused join
-//! leaves nothing behind, and an interrupted one can be repeated with the same token.
+//! leaves nothing behind, and an interrupted or finished one can be repeated with the same token.
+//! A token for both processes takes two requests, so the agent's is checked before the master's.
 //!
 //! - `agent.rs`: an agent's files
 //! - `master.rs`: a master's files
@@ -12,6 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use ::client::{Error, Request, Response};
 use clap::{Args, value_parser};
 use edge::address::Address;
 use rustix::fs::Access;
@@ -26,7 +28,7 @@ use toml_edit::{DocumentMut, value};
 use super::access::Credential;
 use super::directory::Directory;
 use super::inventory::Host;
-use crate::cli::client::{Client, decode};
+use crate::cli::client::{Client, decode, error};
 use crate::cli::output::{Output, print, print_data};
 use crate::exit::Failure;
 use crate::flags::shared::Kind;
@@ -73,6 +75,8 @@ struct Session<'a> {
     flags: &'a Join,
     authorities: Authorities,
     remote: SocketAddr,
+    /// The id of the token as it was given, also for the agent of a token for both.
+    token_id: String,
 }
 
 /// Runs the command.
@@ -89,13 +93,21 @@ pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
              address, or create a new token if `holdfast ca rotate` has run since"
         )));
     }
-    let (session, mut all) = (Session { flags: &flags, authorities, remote }, Vec::new());
-    if token.purpose() != Purpose::Agent {
-        all.push(Box::pin(master::join(&session, &token)).await?);
-    }
-    if token.purpose() != Purpose::Master {
-        all.push(Box::pin(agent::join(&session, token)).await?);
-    }
+    let session = Session { flags: &flags, authorities, remote, token_id: token.id() };
+    let all = match token.purpose() {
+        Purpose::Agent => vec![Box::pin(agent::join(&session, token)).await?],
+        Purpose::Master => vec![Box::pin(master::join(&session, &token)).await?],
+        Purpose::Both => {
+            Box::pin(agent::check(&session, &token)).await?;
+            let master = Box::pin(master::join(&session, &token)).await?;
+            let agent = Box::pin(agent::join(&session, token)).await.map_err(|mut failure| {
+                failure
+                    .add_detail("the master has joined; remove the cause, and repeat the command");
+                failure
+            });
+            vec![master, agent?]
+        }
+    };
     let next: Vec<_> = all.iter().flat_map(|it| it.next.clone()).collect();
     if output.is_data() {
         let written: Vec<_> = all.iter().flat_map(|it| &it.written).collect();
@@ -126,13 +138,8 @@ impl Session<'_> {
         format!("holdfast {kind} --config {}", dir.path(&config))
     }
 
-    /// Uses the token, and returns the response with the host's key.
-    async fn exchange<T: DeserializeOwned + Clone>(
-        &self,
-        (kind, token): (Kind, &JoinToken),
-        identity: Identity,
-        route: impl FnOnce(&JoinRequest) -> Endpoint<T>,
-    ) -> Result<(T, String), Failure> {
+    /// Returns the key that the host has, or that an unfinished join has stored.
+    fn known_key(&self, kind: Kind, identity: &Identity) -> Result<Option<String>, Failure> {
         let out = &self.flags.out;
         // A failure to write would otherwise show only after the token is used up.
         for folder in [out.clone(), out.join(kind.to_string())] {
@@ -141,30 +148,50 @@ impl Session<'_> {
                 refused(format!("cannot write to {}: {error}", nearest.display()))
             })?;
         }
-        let address = self.own_address(kind, token).map_err(refused)?.to_string();
+        Ok(identity.key.clone().or(read(out, &pending_key(kind), |it| Ok(it.to_owned()))?))
+    }
+
+    /// Returns the client and the request with which a key uses a token.
+    fn prepare(
+        &self,
+        (kind, token): (Kind, &JoinToken),
+        identity: Identity,
+        key: &str,
+    ) -> Result<(Client, JoinRequest), Failure> {
+        let address = self.own_address(kind).map_err(refused)?.to_string();
         let masters = vec![self.flags.address.to_string()];
-        let mut client = Client::new(masters, identity.credential, Some(&self.tls(kind)?))?;
-        client.set_quiet();
-        // Only the same key can use a token again, so a new one is stored before the request.
-        let pending = pending_key(kind);
-        let known = identity.key.or(read(out, &pending, |it| Ok(it.to_owned()))?);
+        let client = Client::new(masters, identity.credential, Some(&self.tls(kind)?))?;
+        let signing_request = SigningRequest::create(key, &token.id()).map_err(refused)?;
+        let (token, certificate) = (token.to_string(), identity.certificate);
+        Ok((client, JoinRequest { token, signing_request, address, certificate }))
+    }
+
+    /// Uses the token, and returns the response with the host's key.
+    async fn exchange<T: DeserializeOwned + Clone>(
+        &self,
+        (kind, token): (Kind, &JoinToken),
+        identity: Identity,
+        route: impl FnOnce(&JoinRequest) -> Endpoint<T>,
+    ) -> Result<(T, String), Failure> {
+        let (out, known) = (&self.flags.out, self.known_key(kind, &identity)?);
         let (is_new_key, is_new_dir) = (known.is_none(), !out.exists());
         let key = known.map_or_else(generate_key, Ok).map_err(refused)?;
+        let (client, request) = self.prepare((kind, token), identity, &key)?;
+        // Only the same key can use a token again, so a new one is stored before the request.
+        let pending = out.join(pending_key(kind));
         if is_new_key {
             durable::create_dir_all(out, 0o777)
-                .and_then(|()| durable::write(out.join(&pending), &key, 0o600))
+                .and_then(|()| durable::write(&pending, &key, 0o600))
                 .map_err(|error| refused(format!("cannot write to {}: {error}", out.display())))?;
         }
-        let signing_request = SigningRequest::create(&key, &token.id()).map_err(refused)?;
-        let (token, certificate) = (token.to_string(), identity.certificate);
-        let request = route(&JoinRequest { token, signing_request, address, certificate });
-        // A repeat is safe, so the client may send it again to the next leader.
-        let response = client.execute(::client::Request::from(request).read_only()).await;
-        if is_new_key && matches!(response, Err(Failure::Conflict(_) | Failure::Usage(_))) {
-            let _ = std::fs::remove_file(out.join(&pending));
+        let response = send(&client, route(&request)).await;
+        // After any other failure, the masters may have recorded the key.
+        if is_new_key && matches!(response, Err(Error::Refused(_))) {
+            let _ = std::fs::remove_file(pending);
             let _ = is_new_dir.then(|| std::fs::remove_dir(out));
         }
-        Ok((T::clone(&*decode::<T>(response?)?), key))
+        let response = response.map_err(|it| error::of_call(it, client.masters()))?;
+        Ok((T::clone(&*decode::<T>(response)?), key))
     }
 
     /// Presents the certificate of the host's other process, which proves that both run here.
@@ -182,7 +209,7 @@ impl Session<'_> {
 
     /// Returns the address from which this host reaches a master. On loopback that is the master's
     /// own, so the host takes its earlier one, or one that the token determines.
-    fn own_address(&self, kind: Kind, token: &JoinToken) -> std::io::Result<IpAddr> {
+    fn own_address(&self, kind: Kind) -> std::io::Result<IpAddr> {
         if self.remote.ip().is_loopback() {
             let earlier = [kind, other(kind)].into_iter().find_map(|kind| {
                 let pem = edge::input::read_file(self.flags.out.join(format!("{kind}/host.pem")));
@@ -193,7 +220,7 @@ impl Session<'_> {
                     .ok()
                     .filter(Ipv4Addr::is_loopback)
             });
-            let [a, b] = u16::from_str_radix(&token.id()[..4], 16).unwrap_or(1).to_be_bytes();
+            let [a, b] = u16::from_str_radix(&self.token_id[..4], 16).unwrap_or(1).to_be_bytes();
             return Ok(earlier.unwrap_or(Ipv4Addr::new(127, 1, a, b)).into());
         }
         // Connecting a UDP socket looks up the route, and sends nothing.
@@ -201,6 +228,11 @@ impl Session<'_> {
         socket.connect(self.remote)?;
         Ok(socket.local_addr()?.ip())
     }
+}
+
+/// A repeat is safe, so the client may send the request again to the next leader.
+async fn send<T>(client: &Client, endpoint: Endpoint<T>) -> Result<Response, Error> {
+    client.api().send(Request::from(endpoint).read_only()).await
 }
 
 const fn other(kind: Kind) -> Kind {
@@ -222,6 +254,20 @@ fn allow_for_nat(config: &mut DocumentMut, host: &Host, port: u16) {
         let any = if ip.is_ipv4() { "0.0.0.0" } else { "[::]" };
         config["listen"] = value(format!("{any}:{port}"));
         config["advertise"] = value(host.address(port));
+    }
+}
+
+/// Refuses to confirm a finished join whose files listen on an address that this host lacks. The
+/// masters cannot tell, because a copy has the key, and a host behind NAT has another address too.
+fn check_own_files(listen: Option<&str>) -> Result<(), Failure> {
+    let ip = listen.and_then(|it| it.parse::<SocketAddr>().ok()).map(|it| it.ip());
+    match ip.filter(|ip| UdpSocket::bind((*ip, 0)).is_err()) {
+        Some(ip) => Err(refused(format!(
+            "the token has already been used by {ip}, which is not an address of this host; get a \
+             new one with `holdfast token create`, and on a copy of a machine, first remove its \
+             keys and work directories"
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -262,4 +308,18 @@ async fn fetch_authorities(master: &Address) -> Result<(Authorities, SocketAddr)
 
 fn refused(reason: impl std::fmt::Display) -> Failure {
     Failure::Refused(format!("join: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_another_host_are_no_finished_join() {
+        for listen in [None, Some("0.0.0.0:1"), Some("127.0.0.9:1"), Some("db.example:1")] {
+            assert_eq!(check_own_files(listen), Ok(()), "{listen:?}");
+        }
+        // No host has an address of this range, which is reserved for documentation.
+        assert!(check_own_files(Some("192.0.2.77:1")).unwrap_err().text().contains("192.0.2.77"));
+    }
 }
