@@ -30,7 +30,10 @@ const GRACE: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone)]
 pub struct Client {
     transport: Transport,
+    /// The addresses to try. The announced ones come last.
     masters: Vec<String>,
+    /// The number of addresses that are not merely announced.
+    known: usize,
     leader: Arc<Mutex<Option<Contact>>>,
     /// The leader to which the last call was forwarded. It may be unreachable from here.
     forwarded_to: Arc<Mutex<Option<String>>>,
@@ -107,6 +110,7 @@ impl Client {
         Ok(Self {
             transport,
             masters: masters.iter().map(|master| address(master)).collect::<Result<_, _>>()?,
+            known: masters.len(),
             leader: Arc::default(),
             forwarded_to: Arc::default(),
             successors: Arc::default(),
@@ -151,7 +155,7 @@ impl Client {
     /// Returns the configured masters, followed by the discovered ones.
     #[must_use]
     pub fn masters(&self) -> &[String] {
-        &self.masters
+        &self.masters[..self.known]
     }
 
     /// Returns the master that answered last. After a write or a linearizable read, that is the
@@ -170,8 +174,20 @@ impl Client {
 
     /// Adds a `host:port` to the masters to try.
     pub fn add_master(&mut self, address: &str) {
-        if !self.masters.iter().any(|known| known == address) {
-            self.masters.push(address.to_owned());
+        if !self.masters().iter().any(|known| known == address) {
+            self.masters.retain(|announced| announced != address);
+            self.masters.insert(self.known, address.to_owned());
+            self.known += 1;
+        }
+    }
+
+    /// Adds addresses that the masters are about to take. Calls try them last, and
+    /// [`Self::masters`] omits them, because nothing has to answer there yet.
+    pub fn add_announced(&mut self, addresses: &[String]) {
+        for address in addresses {
+            if !self.masters.contains(address) {
+                self.masters.push(address.clone());
+            }
         }
     }
 

@@ -327,8 +327,10 @@ struct Invocation {
 }
 
 fn uses_context(matches: &ArgMatches) -> bool {
-    matches.subcommand().is_none_or(|(name, rest)| {
-        !WITHOUT_CLUSTER.contains(&name) || rest.subcommand_name() == Some("prometheus")
+    matches.subcommand().is_none_or(|(name, rest)| match (name, rest.subcommand_name()) {
+        ("drill", Some("restore")) => false,
+        (_, Some("prometheus" | "timers")) => true,
+        _ => !WITHOUT_CLUSTER.contains(&name),
     })
 }
 
@@ -385,6 +387,9 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     };
     let client = cli.target.client(&matches).map_err(|failure| with_origin(&origins, failure));
     let (mut client, principal) = client?;
+    if Box::pin(commands::own_secret::complete_rotation(&client, &matches)).await {
+        (client, _) = cli.target.client(&matches)?;
+    }
     client.key = key;
     if uses_context(&matches) {
         client.context_hint = client::context::unused_hint(&matches);
@@ -392,7 +397,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     let result =
         dispatch(&mut client, cli.output, principal.as_deref(), cli.command, &matches).await;
     if !matches!(result, Err(Failure::NoLeader(_) | Failure::Unknown(_))) {
-        client.save_members().await;
+        Box::pin(client.update_context()).await;
     }
     client.save_addresses();
     result.map_err(|failure| client.suggest_context(failure))

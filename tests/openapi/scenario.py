@@ -100,6 +100,7 @@ def volumes(agent):
     change("cancel_purge", purge_id=purge)
     call("get_restore")
     change("decide_restore", {"finish": {}})
+    change("claim_agents", {})
     return ["db", "v", done["transaction_id"], *done["operation_ids"]]
 
 
@@ -231,6 +232,7 @@ def main():
     secured |= {"get_agent_settings", "list_shared_settings", "change_shared_settings"}
     secured |= {"create_master_token", "join_master", "advance_join", "export_keys"}
     secured |= {"get_ca", "rotate_ca", "issue_certificate"}
+    secured |= {"announce_addresses", "report_timer"}
     for name, operation in OPERATIONS.items():
         if operation.method.upper() == "GET" and name not in succeeded | secured:
             for path in path_values(operation):

@@ -14,6 +14,9 @@ pub struct Masters {
     members: Vec<String>,
     /// Configured addresses of former members, which `status` and `doctor` would report as down.
     retired: Vec<String>,
+    /// The members' next addresses, from `server readdress --prepare`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    announced: Vec<String>,
 }
 
 impl Masters {
@@ -48,6 +51,25 @@ impl Masters {
     #[must_use]
     pub fn bare_addresses(&self) -> Vec<String> {
         self.addresses().iter().map(|it| bare(it).to_owned()).collect()
+    }
+
+    /// Returns whether the context follows the members, unlike one that has only a shared address.
+    #[must_use]
+    pub const fn has_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    /// Returns the addresses that the members are about to take.
+    #[must_use]
+    pub fn announced(&self) -> &[String] {
+        &self.announced
+    }
+
+    /// Replaces the announced addresses.
+    pub fn announce(&mut self, addresses: Vec<String>) {
+        if self.has_members() {
+            self.announced = addresses;
+        }
     }
 
     /// Takes each member's address, if the leader knows it.

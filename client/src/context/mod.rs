@@ -75,8 +75,11 @@ fn connect(settings: &Settings) -> Result<Client, ContextError> {
     let tls = tls.transpose().map_err(|error| invalid("TLS", error))?;
     let listed = get("master").unwrap_or(DEFAULT_MASTER).split(',').map(str::trim);
     let listed: Vec<String> = listed.filter(|it| !it.is_empty()).map(str::to_owned).collect();
-    let masters = Masters::load(get("context"), &listed).addresses();
-    Client::new(masters, credential, tls.as_ref()).map_err(|error| invalid("master", error))
+    let masters = Masters::load(get("context"), &listed);
+    let client = Client::new(masters.addresses(), credential, tls.as_ref());
+    let mut client = client.map_err(|error| invalid("master", error))?;
+    client.add_announced(masters.announced());
+    Ok(client)
 }
 
 fn read_credential(path: &str) -> Result<Credential, ContextError> {

@@ -236,9 +236,11 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::WatchEvents => operator::events::watch(app, request).await,
         Route::GetSnapshot => snapshot::save(app, request).await,
         Route::GetRestore => {
-            reader.state(&|it| snapshot::restore_status(app, it.view, request)).await
+            let keys = app.secret_keys().await;
+            reader.state(&|it| snapshot::restore_status(app, it.view, request, &keys)).await
         }
         Route::DecideRestore => snapshot::decide_restore(app, request).await,
+        Route::ClaimAgents => Box::pin(snapshot::claim_agents(app, request)).await,
         Route::GetServer => status::server(app, request),
         Route::ListCertificates => {
             let mut all = app.certificates();
@@ -247,7 +249,10 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         }
         Route::GetDiagnostics => {
             let stalls = app.handle.stalls().await;
-            reader.state(&|it| diagnostics::read(app, it.view, request, &stalls)).await
+            let template = Box::pin(cluster::acls::retired::template(app, request)).await;
+            reader
+                .state(&|it| diagnostics::read(app, it.view, request, &stalls, template.as_ref()))
+                .await
         }
         Route::ListElections => respond::json(request, &app.elections.list(&app.handle)),
         Route::GetFitness => servers::fitness(app, request).await,
@@ -290,6 +295,10 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::GetCa => Box::pin(join::ca::status(app, request)).await,
         Route::RotateCa => Box::pin(join::ca::rotate(app, request)).await,
         Route::IssueCertificate => Box::pin(join::ca::issue(app, request)).await,
+        Route::GetConnection => Box::pin(join::clients::settings(app, request)).await,
+        Route::AnnounceAddresses => Box::pin(join::clients::announce(app, request)).await,
+        Route::ListTimers => Box::pin(join::clients::timers(app, request)).await,
+        Route::ReportTimer => Box::pin(join::clients::report(app, request)).await,
         Route::RevokeToken => Box::pin(join::tokens::revoke(app, request, id)).await,
         Route::GetAuthorities => join::hosts::authorities(app, request).await,
         Route::JoinAgent => Box::pin(join::hosts::join(app, request)).await,

@@ -2,6 +2,8 @@
 //! `--context` names it, or if it is the current one and no master is given. The command line
 //! overrides the context, which overrides the environment.
 
+use std::path::PathBuf;
+
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use client::ContextError;
@@ -16,6 +18,11 @@ const IDENTITY: [&str; 3] = ["principal", "secret", "credential"];
 
 pub(crate) fn usage(error: ContextError) -> Failure {
     Failure::Usage(error.to_string())
+}
+
+/// Returns the folder with the credentials and CAs that `context import` has copied.
+pub(crate) fn imported_folder(config: &File) -> PathBuf {
+    config.path.with_file_name("imported")
 }
 
 /// Returns the active context's flags as arguments, with their origins, omitting flags that are

@@ -1,5 +1,5 @@
-//! Keeps two things between commands: the members of each context's cluster, and the IP addresses
-//! of the masters. Commands work without either file, so errors are ignored.
+//! Keeps three things between commands: the members of each context's cluster, its authorities, and
+//! the IP addresses of the masters. The command itself has ended by then, so no error fails it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,14 +7,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub(super) use client::context::Masters;
-use schema::routes;
+use schema::routes::{self, Endpoint};
+use schema::{ConnectionSettings, ReportTimer, build};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Client, context};
+use super::{Client, authorities, context};
 
-/// The longest time that listing the members adds to a command.
-const LIST_TIMEOUT: Duration = Duration::from_millis(700);
+/// The longest time that each call for these purposes adds to a command.
+const CALL_TIMEOUT: Duration = Duration::from_millis(700);
 /// Maximum number of entries in a file. A full one starts afresh.
 const ENTRIES_MAX: usize = 256;
 
@@ -26,26 +27,55 @@ impl Client {
         masters.bare_addresses()
     }
 
-    /// Saves the members for the context in use, if the command has called the cluster.
-    pub(crate) async fn save_members(&mut self) {
+    /// Updates the context in use, if the command has called the cluster.
+    pub(crate) async fn update_context(&mut self) {
         let context = self.context.clone().filter(|_| self.api.leader().is_some());
         let Some((name, path)) = context.zip(Masters::path()) else { return };
-        let members = self.members().await;
+        let (members, settings) = tokio::join!(self.members(), self.connection_settings());
         self.learned.update(&members);
-        edit(&path, |all| drop(all.insert(name, self.learned.clone())));
+        if let Some(settings) = &settings {
+            let valid = settings.announced.iter().filter(|it| self.is_valid_address(it));
+            self.learned.announce(valid.cloned().collect());
+        }
+        let is_saved = edit(&path, |all| drop(all.insert(name.clone(), self.learned.clone())));
+        let Some((settings, tls)) = settings.zip(self.tls.as_ref()) else { return };
+        if authorities::follow(&name, tls.files(), &settings) && is_saved && settings.wants_report {
+            self.report_timer(settings.generation).await;
+        }
+    }
+
+    /// Returns `None` without TLS, because only a verified master may name the next authority.
+    async fn connection_settings(&self) -> Option<ConnectionSettings> {
+        if self.is_secure() { self.try_call(routes::get_connection()).await } else { None }
+    }
+
+    /// Tells the masters what this timer has saved. Until then, they list it as behind.
+    async fn report_timer(&self, generation: u64) {
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let known = [&self.learned.bare_addresses()[..], self.learned.announced()].concat();
+        let masters = self.learned.has_members().then_some(known);
+        let report = build!(ReportTimer { host, generation, masters });
+        self.try_call(routes::report_timer(&report)).await;
     }
 
     async fn members(&self) -> Vec<Option<String>> {
-        let listing = Box::pin(self.api.call(routes::list_servers()).send());
-        let Ok(Ok(members)) = tokio::time::timeout(LIST_TIMEOUT, listing).await else {
-            return Vec::new();
-        };
-        // A malformed address would make every later command fail.
-        let is_valid = |it: &String| {
-            let transport = self.api.transport().clone();
-            ::client::Client::with_transport(std::slice::from_ref(it), transport).is_ok()
-        };
-        members.into_iter().map(|it| it.advertise.filter(is_valid)).collect()
+        let members = self.try_call(routes::list_servers()).await.unwrap_or_default();
+        members.into_iter().map(|it| it.advertise.filter(|it| self.is_valid_address(it))).collect()
+    }
+
+    async fn try_call<T: DeserializeOwned>(&self, endpoint: Endpoint<T>) -> Option<T> {
+        let call = Box::pin(self.api.call(endpoint).send());
+        tokio::time::timeout(CALL_TIMEOUT, call).await.ok()?.ok()
+    }
+
+    /// A malformed address would make every later command fail.
+    fn is_valid_address(&self, address: &str) -> bool {
+        let transport = self.api.transport().clone();
+        ::client::Client::with_transport(&[address.to_owned()], transport).is_ok()
+    }
+
+    fn is_secure(&self) -> bool {
+        self.api.transport().url("", "").starts_with("https")
     }
 
     /// Lets this command start without waiting for a silent name server.
@@ -66,8 +96,7 @@ impl Client {
 
     /// Without TLS, an outdated address could lead a command to another cluster.
     fn addresses_path(&self) -> Option<PathBuf> {
-        let is_secure = self.api.transport().url("", "").starts_with("https");
-        let folder = context::folder("XDG_CACHE_HOME", ".cache").filter(|_| is_secure)?;
+        let folder = context::folder("XDG_CACHE_HOME", ".cache").filter(|_| self.is_secure())?;
         Some(folder.join("addresses.json"))
     }
 }
@@ -83,8 +112,9 @@ fn read<T: DeserializeOwned>(path: &Path) -> BTreeMap<String, T> {
     serde_json::from_str(&edge::input::read_file(path).unwrap_or_default()).unwrap_or_default()
 }
 
-/// Replaces a file if it changes. The rename keeps concurrent commands from reading half of it.
-fn edit<T>(path: &Path, change: impl FnOnce(&mut BTreeMap<String, T>))
+/// Replaces a file if it changes, and returns whether it is up to date. The rename keeps concurrent
+/// commands from reading half of it.
+fn edit<T>(path: &Path, change: impl FnOnce(&mut BTreeMap<String, T>)) -> bool
 where
     T: Clone + PartialEq + Serialize + DeserializeOwned,
 {
@@ -92,7 +122,7 @@ where
     let mut new = old.clone();
     change(&mut new);
     if new == old {
-        return;
+        return true;
     }
     if new.len() > ENTRIES_MAX {
         new.retain(|key, _| !old.contains_key(key));
@@ -100,7 +130,8 @@ where
     let written = durable::create_dir_all(path.with_file_name(""), 0o777)
         .and_then(|()| durable::Draft::create_concurrent(path, 0o666))
         .and_then(|draft| draft.commit_with(serde_json::to_vec(&new)?));
-    if let Err(error) = written {
+    if let Err(error) = &written {
         tracing::debug!(path = %path.display(), %error, "cannot save the masters' addresses");
     }
+    written.is_ok()
 }

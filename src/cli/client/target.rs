@@ -59,6 +59,7 @@ impl Target {
         let principal = known.or_else(|| self.principal.clone());
         let masters = Masters::load(self.active_context.as_deref(), &self.master);
         let mut client = Client::new(masters.addresses(), credential, self.tls()?.as_ref())?;
+        client.api.add_announced(masters.announced());
         (client.context, client.learned) = (self.active_context.clone(), masters);
         client.restore_addresses();
         let credential =

@@ -10,14 +10,19 @@ use serde_json::json;
 use tls::Tls;
 use tls::join::{Authorities, SigningRequest, generate_key};
 
+use super::timers;
+use crate::cli::client::store::store;
 use crate::cli::client::{Client, decode};
-use crate::cli::output::{Output, escape, print, print_data, print_result};
+use crate::cli::output::{Output, escape, print, print_data, print_result, print_warnings};
 use crate::cli::{mutation, resolve};
 use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A healthy host completes a phase sooner, and is not worth naming.
 const QUIET_TIME: Duration = Duration::from_secs(2);
+/// The modes of new files.
+const PUBLIC: u32 = 0o666;
+const PRIVATE: u32 = 0o600;
 const FINISHED: &str = "finished";
 const TRUSTING: &str = "trusting";
 
@@ -31,8 +36,12 @@ pub(crate) enum Command {
     #[command(after_help = "Example: holdfast ca status")]
     Status,
     /// Print the authorities that clients should trust
-    #[command(after_help = "Example: holdfast ca export")]
-    Export,
+    #[command(after_help = "Example: holdfast ca export --file ca.pem")]
+    Export {
+        /// Replace this file instead; a name that ends in .p12 gives a trust store for Java
+        #[arg(short, long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
     /// Write a key and a certificate for a client, such as a scheduler on libmesos
     #[command(after_help = "Example: holdfast ca issue 10.0.0.9 --out framework-web")]
     Issue {
@@ -50,7 +59,7 @@ pub(crate) enum Command {
 /// Flags of `ca rotate`.
 #[derive(Debug, Args)]
 pub(crate) struct Rotate {
-    /// Stop once all hosts trust both authorities, so that other clients can be updated first
+    /// Stop once all hosts trust both authorities, so that clients and timers can learn the new one
     #[arg(long)]
     prepare: bool,
     /// Do not wait for this agent (id, id suffix or hostname), which must then join again
@@ -79,7 +88,21 @@ pub(crate) async fn run(
             }
             print(&format!("{}\n{}", summary(&status), awaited(&status.waiting_for)))
         }
-        Command::Export => {
+        Command::Export { file: Some(file) } => {
+            let chain = client.get(routes::get_authorities()).await?;
+            if file.extension().is_some_and(|it| it.eq_ignore_ascii_case("p12")) {
+                write(
+                    &file,
+                    Authorities::parse(&chain.pem).map_err(refused)?.trust_store(),
+                    PUBLIC,
+                )?;
+            } else {
+                write(&file, &chain.pem, PUBLIC)?;
+            }
+            let text = format!("wrote the authorities to {}", file.display());
+            print_result(output, &json!({"file": file}), &text)
+        }
+        Command::Export { file: None } => {
             let chain = client.get(routes::get_authorities()).await?;
             if output.is_data() { print_data(output, &chain.json()) } else { print(&chain.pem) }
         }
@@ -120,8 +143,11 @@ async fn rotate(client: &mut Client, output: Output, flags: Rotate) -> Result<()
         skip_agents.push(resolve::agent::entry(client, name).await?.id);
     }
     if !flags.yes && !flags.prepare {
+        if status.phase == TRUSTING {
+            print_warnings(&timers::steps(client).await);
+        }
         mutation::confirm(
-            "Other clients and Prometheus will need the new authority to connect. Rotate?",
+            "Clients and timers that lack the new authority will no longer connect. Rotate?",
         )?;
     }
     let first = status.generation + u64::from(status.phase == FINISHED);
@@ -133,7 +159,7 @@ async fn rotate(client: &mut Client, output: Output, flags: Rotate) -> Result<()
         let is_started = status.generation >= first;
         let rests = flags.prepare && is_started;
         if (is_started && status.phase == FINISHED) || (rests && status.waiting_for.is_empty()) {
-            return report(output, &tls, &status, &skip_agents);
+            return report(output, &tls, &status, &skip_agents, timers::steps(client).await);
         }
         let (phase, hosts) = (summary(&status), awaited(&status.waiting_for));
         if is_started && phase != shown_phase {
@@ -171,7 +197,7 @@ fn update_own_file(tls: &Tls, status: &CaStatus) -> Result<(), Failure> {
     let dropped = Authorities::parse(&status.retired).unwrap_or_default().without(&current);
     let new = old.clone().with(&current).without(&dropped);
     if let Some(path) = tls.files().ca.as_ref().filter(|_| new.pin() != old.pin()) {
-        write(path, &new.pem())?;
+        write(path, new.pem(), PRIVATE)?;
     }
     tls.reload().map_err(refused)
 }
@@ -181,13 +207,22 @@ fn report(
     tls: &Tls,
     status: &Reply<CaStatus>,
     skipped: &[String],
+    mut next: Vec<String>,
 ) -> Result<(), Failure> {
     let file = tls.files().ca.clone().unwrap_or_default().display().to_string();
-    let mut next = vec![
-        format!("Give {file} to other contexts, browsers, frameworks and the drill's timer."),
-        "For Prometheus: holdfast context prometheus --out prometheus".to_owned(),
-        "For each scheduler on libmesos: holdfast ca issue HOST --out DIR".to_owned(),
+    let for_contexts = if status.phase == FINISHED {
+        "For a context that has missed the new authority: holdfast context update --tls-ca ca.pem"
+    } else {
+        "Use each other context once. Any command that reaches the leader saves the new authority."
+    };
+    let for_others = [
+        "For browsers, frameworks and other programs: holdfast ca export --file ca.pem",
+        "For Java: holdfast ca export --file ca.p12",
+        for_contexts,
+        "For Prometheus: holdfast context prometheus --out prometheus",
+        "For each scheduler on libmesos: holdfast ca issue HOST --out DIR",
     ];
+    next.extend(for_others.map(str::to_owned));
     let result = if status.phase == FINISHED {
         next.extend(skipped.iter().map(|id| {
             format!("On agent {id}: remove /etc/holdfast/agent/ca.pem, and join with a new token.")
@@ -196,7 +231,7 @@ fn report(
         next.push("Copy no more files from the directory of `holdfast init`.".to_owned());
         "the cluster uses only the new authorities"
     } else {
-        next.push("holdfast ca rotate".to_owned());
+        next.push("Check `holdfast context timers`, and then run: holdfast ca rotate".to_owned());
         "the cluster trusts the new authorities"
     };
     if output.is_data() {
@@ -204,7 +239,8 @@ fn report(
         json["next"] = json!(next);
         return print_data(output, &json);
     }
-    print(&format!("{result}; updated {file}\n\nNext:\n  {}\n", next.join("\n  ")))
+    print(&format!("{result}; updated {file}\n"))?;
+    timers::print_steps(&next)
 }
 
 async fn issue(
@@ -229,13 +265,13 @@ async fn issue(
     let authorities = client.get(routes::get_authorities()).await?;
     durable::create_dir_all(out, 0o700)
         .map_err(|it| refused(format!("{}: {it}", out.display())))?;
-    write(&key_file, &key)?;
-    write(&out.join("ca.pem"), &authorities.pem)?;
-    write(&out.join("host.pem"), &own.pem)
+    write(&key_file, &key, PRIVATE)?;
+    write(&out.join("ca.pem"), &authorities.pem, PRIVATE)?;
+    write(&out.join("host.pem"), &own.pem, PRIVATE)
 }
 
-fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    let written = super::context::store(path, text, 0o600);
+fn write(path: &Path, content: impl AsRef<[u8]>, mode_if_new: u32) -> Result<(), Failure> {
+    let written = store(path, content, mode_if_new);
     written.map_err(|error| refused(format!("cannot write {}: {error}", path.display())))
 }
 

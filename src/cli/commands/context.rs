@@ -1,20 +1,21 @@
-//! `holdfast context list|show|use|set|update|import|remove|prometheus`. Edits keep the file's
-//! comments and layout.
+//! `holdfast context list|show|use|set|update|import|remove|prometheus|timers`. Edits keep the
+//! file's comments and layout.
 
 use std::fs;
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Subcommand};
-use durable::Draft;
+use edge::auth::secret_digest;
 use serde_json::{Map, Value, json};
+use tls::join::Authorities;
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 
 use super::init::prometheus::Export;
+use super::timers;
 use crate::cli::client::Client;
-use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File, usage};
+use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File, imported_folder, usage};
 use crate::cli::client::learned;
+pub(super) use crate::cli::client::store::store;
 use crate::cli::client::target::{id, is_on_command_line};
 use crate::cli::listing::Listing;
 use crate::cli::output::{Output, print, print_data, print_line, table, text};
@@ -58,6 +59,9 @@ pub(crate) enum Command {
     /// Write or update Prometheus' jobs, alert rules and CA from the running cluster
     #[command(after_help = "Example: holdfast context prometheus --out prometheus")]
     Prometheus(Export),
+    /// List the package's timers, with the repair for each that lacks an authority or address
+    #[command(after_help = "Example: holdfast context timers")]
+    Timers,
     /// Save the contexts in a file, replacing those with the same names
     #[command(after_help = "Example: holdfast context import production/clients/context.toml")]
     Import {
@@ -110,6 +114,7 @@ pub(crate) async fn run(
             update(&file, name_or_current(&file, name.as_ref().or(selected))?, matches)
         }
         Command::Prometheus(export) => export.run(client, output).await,
+        Command::Timers => timers::run(client, output).await,
         Command::Import { path } => save(&file, read_contexts(&path, &file)?),
         Command::Remove { name } => {
             file.context(&name, "context remove").map_err(usage)?;
@@ -122,8 +127,9 @@ pub(crate) async fn run(
             }
             write(&file.path, &document)?;
             learned::forget(&name);
-            for path in embedded_paths(&file, &name).iter().filter(|it| it.exists()) {
-                fs::remove_file(path)
+            let copies = embedded_paths(&file, &name).into_iter();
+            for path in copies.chain([digest_path(&file, &name)]).filter(|it| it.exists()) {
+                fs::remove_file(&path)
                     .map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
             }
             print_line(&format!("{}: removed {name}", file.path.display()))
@@ -138,11 +144,23 @@ fn name_or_current<'a>(file: &'a File, name: Option<&'a String>) -> Result<&'a s
 }
 
 fn update(file: &File, name: &str, matches: &ArgMatches) -> Result<(), Failure> {
-    file.context(name, "context update").map_err(usage)?;
-    let changes = flags_table(matches)?;
+    let flags = file.context(name, "context update").map_err(usage)?;
+    let mut changes = flags_table(matches)?;
     if changes.is_empty() {
         let flags = FLAGS.join(", --");
         return Err(Failure::Usage(format!("context update: expected one of --{flags}")));
+    }
+    // A context with its own copy of the authorities keeps that, so that the given file can be
+    // overwritten or deleted. The file of an operator's CA is still used in place, because the
+    // operator replaces it there.
+    let [_, copy] = embedded_paths(file, name);
+    let given = changes.get("tls-ca").and_then(Item::as_str).map(edge::input::read_file);
+    if flags.contains(&("tls-ca", vec![copy.display().to_string()]))
+        && let Some(Ok(text)) = given
+        && Authorities::parse(&text).is_ok_and(|it| !it.generated().is_empty())
+    {
+        store_private(&copy, &text)?;
+        changes.remove("tls-ca");
     }
     let mut document = document(file)?;
     if let Some(context) = document[CONTEXTS][name].as_table_like_mut() {
@@ -208,21 +226,41 @@ fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Fai
     if contexts.is_empty() {
         return Err(invalid("expected a table such as [context.production]"));
     }
-    // The same secret means the same cluster, whose masters in the file may all be gone by now.
-    let is_stored = |credential: &PathBuf| {
-        fs::read_to_string(credential).is_ok_and(|it| embedded.contains(&(credential.clone(), it)))
-    };
     for (name, _) in &contexts {
-        let [credential, _] = embedded_paths(config, name);
-        if !is_stored(&credential) {
-            learned::forget(name);
-        }
-    }
-    for (path, content) in embedded {
-        let written = store(&path, &content, 0o600);
-        written.map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
+        let paths = embedded_paths(config, name);
+        let own: Vec<_> = embedded.iter().filter(|(path, _)| paths.contains(path)).collect();
+        save_copies(config, name, &own)?;
     }
     Ok(contexts)
+}
+
+/// Writes the credential and the CA of an imported context, unless the last import had the same.
+/// The copies may be newer by then, and a timer imports its file before every run.
+fn save_copies(config: &File, name: &str, files: &[&(PathBuf, String)]) -> Result<(), Failure> {
+    let ([credential, _], marker) = (embedded_paths(config, name), digest_path(config, name));
+    let has = |path: &Path, text: &str| fs::read_to_string(path).is_ok_and(|it| it == text);
+    let digest = secret_digest(&files.iter().map(|(_, text)| text.as_str()).collect::<String>());
+    let is_intact = files.iter().all(|(path, _)| path.metadata().is_ok_and(|it| it.len() > 0));
+    if !files.is_empty() && is_intact && has(&marker, &digest) {
+        if !files.iter().all(|(path, text)| has(path, text)) {
+            print_line(&format!(
+                "{name} keeps the authorities and the secret that it has had since the last import \
+                 of this file; to undo that, first run: holdfast context remove {name}"
+            ))?;
+        }
+        return Ok(());
+    }
+    // The same secret means the same cluster, whose masters in the file may all be gone by now.
+    if !files.iter().any(|(path, text)| *path == credential && has(path, text)) {
+        learned::forget(name);
+    }
+    files.iter().try_for_each(|(path, text)| store_private(path, text))?;
+    // This comes last, so that the next import completes an interrupted one.
+    if files.is_empty() { Ok(()) } else { store_private(&marker, &digest) }
+}
+
+fn store_private(path: &Path, text: &str) -> Result<(), Failure> {
+    store(path, text, 0o600).map_err(|it| Failure::Refused(format!("{}: {it}", path.display())))
 }
 
 /// Returns whether `dir` is the output of `holdfast init` for a self-managed cluster.
@@ -256,8 +294,13 @@ fn take_files(
 fn embedded_paths(config: &File, name: &str) -> [PathBuf; 2] {
     // `init` names a context after its directory, which may have any name.
     let name = name.replace('%', "%25").replace('/', "%2F");
-    let folder = config.path.with_file_name("imported");
-    ["json", "pem"].map(|extension| folder.join(format!("{name}.{extension}")))
+    ["json", "pem"].map(|extension| imported_folder(config).join(format!("{name}.{extension}")))
+}
+
+/// Returns the path for the digest of those two files as they were imported.
+fn digest_path(config: &File, name: &str) -> PathBuf {
+    let [credential, _] = embedded_paths(config, name);
+    credential.with_extension("sha256")
 }
 
 /// Replaces embedded values by the paths of files, and returns the files to write.
@@ -362,49 +405,6 @@ fn document(file: &File) -> Result<DocumentMut, Failure> {
 }
 
 fn write(path: &Path, document: &DocumentMut) -> Result<(), Failure> {
-    let written = store(path, &document.to_string(), 0o666);
+    let written = store(path, document.to_string(), 0o666);
     written.map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))
-}
-
-/// Writes a file that the user may have set up, and keeps its links, owner and mode.
-pub(super) fn store(path: &Path, text: &str, mode_if_new: u32) -> io::Result<()> {
-    if !path.exists() && !path.is_symlink() {
-        durable::create_dir_all(path.with_file_name(""), 0o777)?;
-        return Draft::create_concurrent(path, mode_if_new)?.commit_with(text);
-    }
-    // This refuses a write-protected file, and creates the target of a dangling link.
-    let old = fs::File::options().append(true).create(true).mode(mode_if_new).open(path)?;
-    let old = old.metadata()?;
-    let overwrite = || fs::write(path, text).and_then(|()| durable::sync(path));
-    if !old.is_file() || old.nlink() > 1 {
-        return overwrite();
-    }
-    let replaced = Draft::create_concurrent(path.canonicalize()?, 0o600).and_then(|draft| {
-        fchown(draft.file(), Some(old.uid()), Some(old.gid()))?;
-        draft.file().set_permissions(old.permissions())?;
-        draft.commit_with(text)
-    });
-    replaced.or_else(|error| match error.kind() {
-        // The file is a mount point, or it or its directory belongs to another user.
-        ErrorKind::ResourceBusy | ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied => {
-            overwrite()
-        }
-        _ => Err(error),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_edit_keeps_a_link_and_the_mode() {
-        let dir = tempfile::tempdir().unwrap();
-        let (file, link) = (dir.path().join("dotfiles/config"), dir.path().join("config"));
-        store(&file, "old", 0o700).unwrap();
-        std::os::unix::fs::symlink(&file, &link).unwrap();
-        store(&link, "new", 0o666).unwrap();
-        assert_eq!(fs::read_to_string(&file).unwrap(), "new");
-        assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o700);
-    }
 }

@@ -1,5 +1,6 @@
 //! `holdfast server readdress`: writes new hosts to a master's config file. It works offline, and
-//! the masters update their membership when they have restarted.
+//! the masters update their membership when they have restarted. With `--prepare`, it only tells
+//! the running cluster the hosts, so that clients learn them beforehand.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -8,11 +9,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use edge::address::Address;
 use master::config::Join;
+use schema::{AnnounceAddresses, build, routes};
 use serde_json::json;
 use toml_edit::{DocumentMut, Item, Value};
 
-use super::context::store;
+use super::timers;
 use crate::MASTER;
+use crate::cli::client::store::store;
+use crate::cli::client::{Client, decode};
 use crate::cli::output::{Output, escape, print, print_data};
 use crate::exit::Failure;
 use crate::flags::ConfigFile;
@@ -35,6 +39,9 @@ pub(crate) struct Readdress {
     /// Show what would change without writing the file
     #[arg(long)]
     dry_run: bool,
+    /// Only announce the hosts to the running cluster, so that contexts and timers learn them
+    #[arg(long, conflicts_with_all = ["config", "dry_run"])]
+    prepare: bool,
 }
 
 fn hosts(text: &str) -> Result<Hosts, String> {
@@ -56,7 +63,40 @@ fn hosts(text: &str) -> Result<Hosts, String> {
 }
 
 /// Runs the command.
-pub(super) fn run(output: Output, flags: &Readdress) -> Result<(), Failure> {
+pub(super) async fn run(
+    client: &mut Client,
+    output: Output,
+    flags: &Readdress,
+) -> Result<(), Failure> {
+    if flags.prepare { prepare(client, output, &flags.hosts).await } else { edit(output, flags) }
+}
+
+async fn prepare(client: &mut Client, output: Output, hosts: &Hosts) -> Result<(), Failure> {
+    let hosts = hosts.iter().map(|(id, host)| (id.to_string(), host.clone())).collect();
+    let call = routes::announce_addresses(&build!(AnnounceAddresses { hosts }));
+    let response = client.execute(call.into()).await?;
+    let masters = decode::<schema::ConnectionSettings>(response)?.value.announced;
+    let mut next = Vec::new();
+    if !masters.is_empty() {
+        next = timers::steps(client).await;
+        let others = [
+            "Use each other context once. Any command that reaches the leader saves the addresses.",
+            "Check `holdfast context timers`, and then move the hosts.",
+            "On each master, run this command without --prepare.",
+        ];
+        next.extend(others.map(str::to_owned));
+    }
+    if output.is_data() {
+        return print_data(output, &json!({"masters": masters, "next": next}));
+    }
+    if masters.is_empty() {
+        return print("the masters already have these addresses, so none are announced\n");
+    }
+    print(&format!("announced {}\n", masters.join(",")))?;
+    timers::print_steps(&next)
+}
+
+fn edit(output: Output, flags: &Readdress) -> Result<(), Failure> {
     let path = flags.config.display();
     let refused = |reason: String| Failure::Refused(format!("{path}: {reason}"));
     let old = edge::input::read_file(&flags.config).map_err(|it| refused(it.to_string()))?;
@@ -64,7 +104,7 @@ pub(super) fn run(output: Output, flags: &Readdress) -> Result<(), Failure> {
     let own = config.readdress(&flags.hosts).map_err(refused)?;
     let is_written = !flags.dry_run && !config.changed.is_empty();
     if is_written {
-        store(&flags.config, &config.render(&own), 0o600).map_err(|it| refused(it.to_string()))?;
+        store(&flags.config, config.render(&own), 0o600).map_err(|it| refused(it.to_string()))?;
     }
     let masters = addresses(flags.hosts.values(), own.port);
     if output.is_data() {
@@ -93,7 +133,15 @@ fn next_steps(config: &Config, own: &Address, masters: &str) -> Vec<String> {
         steps.push(format!("Give this master certificates that name {}", own.host));
     }
     steps.push("On each master: systemctl restart holdfast-master".to_owned());
-    steps.push(format!("For each context: holdfast context update --master {masters}"));
+    steps.push(format!(
+        "For each context that has not learned the addresses: holdfast context update --master \
+         {masters}"
+    ));
+    steps.push(
+        "List the timers that heal, drill or back up volumes, with the repair for each that has \
+         not learned the addresses: holdfast context timers"
+            .to_owned(),
+    );
     if is_self_managed {
         steps.push(format!(
             "Agents follow by themselves. One whose own address has changed joins again: holdfast \

@@ -115,7 +115,7 @@ pub(crate) async fn run(
             return view.show(client, output, fetch).await;
         }
         Command::Elections(view) => return elections(client, output, &view).await,
-        Command::Readdress(flags) => return readdress::run(output, &flags),
+        Command::Readdress(flags) => return readdress::run(client, output, &flags).await,
         Command::Add { id, peer, mutation } => {
             ("add", routes::add_server(&AddMember { id, peer }), mutation)
         }

@@ -107,13 +107,20 @@ fn a_context_outlives_the_directory_of_init_and_takes_single_changes() {
     let copies = ["credential", "tls-ca"].map(|it| fs::read(expected[it].as_str().unwrap()));
     assert_eq!(copies.map(Result::unwrap), originals.map(Result::unwrap));
 
-    let ca = home.join("new.pem").display().to_string();
-    fs::copy(expected["tls-ca"].as_str().unwrap(), &ca).unwrap();
-    for (flag, value) in [("master", "127.0.0.2:1,127.0.0.3:1"), ("tls-ca", &ca)] {
-        stdout_of(home, &format!("context update --{flag} {value}"));
-        expected[flag] = value.into();
-        assert_eq!(show(), expected);
-    }
+    stdout_of(home, "context update --master 127.0.0.2:1,127.0.0.3:1");
+    expected["master"] = "127.0.0.2:1,127.0.0.3:1".into();
+    assert_eq!(show(), expected);
+
+    // An authority from Holdfast replaces the context's copy. Any other is used in place.
+    stdout_of(home, &format!("init --masters 127.0.0.1 --out {}/next", home.display()));
+    let generated = home.join("next/clients/ca.pem");
+    stdout_of(home, &format!("context update --tls-ca {}", generated.display()));
+    let copy = fs::read(show()["tls-ca"].as_str().unwrap()).unwrap();
+    assert_eq!((show(), copy), (expected.clone(), fs::read(generated).unwrap()));
+    let own = test_support::authority::Authority::new(home, "own").ca.display().to_string();
+    stdout_of(home, &format!("context update --tls-ca {own}"));
+    expected["tls-ca"] = own.into();
+    assert_eq!(show(), expected);
     assert!(usage_error(home, "context update").contains("expected one of --master"));
     assert!(usage_error(home, "context update other --master a:1").contains("'other'"));
     assert!(usage_error(home, "context prometheus --out x --master 127.0.0.1:1").contains("TLS"));

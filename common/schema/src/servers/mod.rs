@@ -1,11 +1,13 @@
 //! The masters and changes of their membership.
 //!
 //! - `authorities.rs`: joining masters, and certificate authorities
+//! - `clients.rs`: the settings that clients and timers keep current
 //! - `drills.rs`: live drills
 //! - `fitness.rs`: whether each master could lead
 //! - `upgrade.rs`: the end of an upgrade
 
 mod authorities;
+mod clients;
 mod drills;
 mod fitness;
 mod upgrade;
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use self::authorities::*;
+pub use self::clients::*;
 pub use self::drills::*;
 pub use self::fitness::*;
 pub use self::upgrade::*;

@@ -3,9 +3,11 @@
 //!
 //! - `token.rs`: the text of a token, and the authorities that it pins
 //! - `certificate.rs`: signing requests, and the certificates that the masters issue
+//! - `clients.rs`: the authorities as a client keeps them
 //! - `leaf.rs`: the holder and the age of a certificate
 
 mod certificate;
+mod clients;
 mod leaf;
 mod token;
 

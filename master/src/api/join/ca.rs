@@ -146,7 +146,7 @@ fn entry(kind: &str, id: impl std::fmt::Display, host: &str, reason: &str) -> Aw
     build!(AwaitedHost { kind, id: id.to_string(), host, reason })
 }
 
-fn failed(reason: impl std::fmt::Display) -> ApiError {
+pub(super) fn failed(reason: impl std::fmt::Display) -> ApiError {
     ApiError::Internal(format!("the leader cannot use its certificate authorities: {reason}"))
 }
 

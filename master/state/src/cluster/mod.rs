@@ -8,6 +8,7 @@
 //! - `maintenance.rs`: the maintenance schedule and machines that are down
 //! - `acls.rs`: replicated access control lists
 //! - `principals.rs`: the principals that are created at run time
+//! - `clients.rs`: the reports of timers, and the addresses that the masters are about to take
 //! - `settings.rs`: the flags that hosts share
 //! - `members.rs`: the queue and history of Raft membership changes
 //! - `drills.rs`: the lease of the live drill
@@ -16,6 +17,7 @@
 
 pub mod acls;
 mod audit_diff;
+pub mod clients;
 pub mod drill_log;
 pub mod drills;
 pub mod elections;
@@ -37,6 +39,7 @@ use resources::containers::persistent::PersistentMap;
 use resources::types::role::Role;
 use resources::types::shared_str::SharedStr;
 
+use self::clients::Clients;
 use self::drill_log::DrillLog;
 use self::drills::Drill;
 use self::elections::ElectionLog;
@@ -57,6 +60,7 @@ pub(crate) struct Cluster {
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) driver_secrets: PersistentMap<SecretId, Encrypted>,
     pub(crate) settings: Arc<Settings>,
+    pub(crate) clients: Arc<Clients>,
     pub(crate) member_operations: PersistentMap<ChangeId, MemberOperation>,
     pub(crate) member_change_count: u64,
     pub(crate) drill: Option<Drill>,

@@ -282,6 +282,7 @@ impl Reader {
         state.cluster_id = head.cluster_id;
         state.incarnation = head.incarnation;
         state.is_restored = head.is_restored;
+        state.standing = head.standing;
         state.clock = head.clock;
         state.leader = head.leader;
         state.masters = head.masters;
@@ -293,6 +294,7 @@ impl Reader {
         state.cluster.drill = head.drill;
         state.cluster.drill_log = head.drill_log;
         state.addons.healing = head.healing;
+        state.cluster.clients = head.clients;
         state.cluster.elections = head.elections;
         state.cluster.member_change_count = head.member_changes_made;
         state.frameworks.next_number = head.frameworks_made;

@@ -71,6 +71,7 @@ use super::agents::presence::Presence;
 use super::agents::reconcile::DiskState;
 use super::agents::tokens::{RotationStep, Token};
 use super::agents::{Agent, AgentStatus};
+use super::cluster::clients::Clients;
 use super::cluster::drill_log::DrillLog;
 use super::cluster::drills::Drill;
 use super::cluster::elections::ElectionLog;
@@ -84,7 +85,7 @@ use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
 use super::values::{DeclaredPlacement, Loss, PlacementKey};
-use super::{Alarm, LEVEL, LeaderRecord, State};
+use super::{Alarm, LEVEL, LeaderRecord, Standing, State};
 
 pub use self::decode::from_chunks;
 use self::frameworks::FrameworkRow;
@@ -234,6 +235,8 @@ struct Head {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_restored: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    standing: Option<Standing>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     restore: Option<RestorePhase>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     lost_terms: BTreeSet<Term>,
@@ -260,6 +263,8 @@ struct Head {
     healing: Arc<Healing>,
     #[serde(default, skip_serializing_if = "ElectionLog::is_empty")]
     elections: Arc<ElectionLog>,
+    #[serde(default, skip_serializing_if = "Clients::is_empty")]
+    clients: Arc<Clients>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -314,6 +319,7 @@ fn head(state: &State) -> Head {
         cluster_id: state.cluster_id.clone(),
         incarnation: state.incarnation,
         is_restored: state.is_restored,
+        standing: state.standing.clone(),
         restore: state.addons.restore,
         lost_terms: state.addons.lost_terms.clone(),
         reuses_indexes: state.addons.reuses_indexes,
@@ -330,6 +336,7 @@ fn head(state: &State) -> Head {
         drill_log: Arc::clone(&state.cluster.drill_log),
         healing: Arc::clone(&state.addons.healing),
         elections: Arc::clone(&state.cluster.elections),
+        clients: Arc::clone(&state.cluster.clients),
     }
 }
 

@@ -119,6 +119,7 @@ impl CommandKind {
             | Self::ChangeMembers(_)
             | Self::DrillLog(_)
             | Self::Heal(_)
+            | Self::Client(_)
             | Self::Transact { .. }
             | Self::Declare { .. }
             | Self::Reconcile { .. }

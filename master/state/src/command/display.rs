@@ -48,6 +48,7 @@ impl fmt::Display for CommandKind {
             Self::Drill(command) => command.fmt(f),
             Self::DrillLog(command) => command.fmt(f),
             Self::Heal(command) => command.fmt(f),
+            Self::Client(command) => command.fmt(f),
             Self::PlanElection { term, cause } => write!(f, "plan-election {term} {cause:?}"),
             Self::CancelPurge { purge_id } => write!(f, "cancel-purge {purge_id}"),
             Self::Reclaim { agent_id, name } => write!(f, "reclaim {agent_id} {name}"),

@@ -159,3 +159,9 @@ pub const HEALING: u32 = SELF_MANAGEMENT;
 /// - A confirmed CREATE or DESTROY ends the unavailability of that name.
 /// - `--keep recovered` gives up the copy of one agent.
 pub const VOLUME_RECORDS: u32 = 18;
+/// The reports of timers, and the announcement of new addresses.
+pub const CLIENT_RECORDS: u32 = VOLUME_RECORDS;
+/// The principals of the credentials files get their secrets from the cluster.
+pub const ROTATED_SECRETS: u32 = VOLUME_RECORDS;
+/// Masters record that those of another incarnation have the agents (`agents/standing.rs`).
+pub const STANDING: u32 = VOLUME_RECORDS;

@@ -460,6 +460,8 @@ pub enum CommandKind {
     Heal(Box<healing::HealCommand>),
     /// Confirm the loss of a volume, or note its backup.
     Volume(VolumeCommand),
+    /// Record a timer's report, or announce new addresses of the masters.
+    Client(Box<crate::values::ClientCommand>),
 }
 
 impl CommandKind {
@@ -501,9 +503,13 @@ impl CommandKind {
             Self::Declare { .. } => level::DESIRED_STATE,
             Self::AdoptGone { .. } => level::ADOPTION,
             Self::Heal(_) => level::HEALING,
+            Self::Client(_) => level::CLIENT_RECORDS,
             Self::Secret(_) => level::SECRETS,
             Self::Drill(_) => level::LIVE_DRILLS,
             Self::DrillLog(_) | Self::PlanElection { .. } => level::DRILL_RESULTS,
+            Self::Restore(RestoreCommand::Concede(_) | RestoreCommand::Claim { .. }) => {
+                level::STANDING
+            }
             Self::Restore(_) => level::RESTORE_HOLDS,
             Self::Token(command) if command.needs_self_management() => level::SELF_MANAGEMENT,
             Self::Token(_) => level::JOIN_TOKENS,
@@ -520,6 +526,7 @@ impl Rule {
         match self {
             Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
             Self::Settings(_) => level::SELF_MANAGEMENT,
+            Self::Principal(update) if update.is_for_files() => level::ROTATED_SECRETS,
             Self::Principal(update) if update.is_for_frameworks() => level::SELF_MANAGEMENT,
             Self::Principal(update) if update.is_for_drills() => level::DRILL_PRINCIPALS,
             Self::Principal(update) if update.is_for_healing() => level::HEALING,

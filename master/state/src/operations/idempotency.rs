@@ -329,6 +329,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Drill(_)
         | CommandKind::DrillLog(_)
         | CommandKind::Heal(_)
+        | CommandKind::Client(_)
         | CommandKind::PlanElection { .. }
         | CommandKind::CancelPurge { .. }
         | CommandKind::Restore(_)

@@ -2,6 +2,7 @@
 //! the state. The module that applies a value re-exports it.
 //!
 //! - `agents.rs`: presence, activation and reconciliation
+//! - `clients.rs`: the reports of timers, and announced addresses
 //! - `operations.rs`: operations, transactions, membership changes and tasks
 //! - `desired.rs`: planned changes to a desired state
 //! - `drills.rs`: the steps and results of live drills, and the causes of elections
@@ -15,6 +16,7 @@
 //! - `volumes.rs`: the states of copies, and losses
 
 mod agents;
+mod clients;
 mod desired;
 mod drills;
 mod keys;
@@ -28,6 +30,7 @@ mod tokens;
 mod volumes;
 
 pub use self::agents::*;
+pub use self::clients::*;
 pub use self::desired::*;
 pub use self::drills::*;
 pub use self::keys::*;

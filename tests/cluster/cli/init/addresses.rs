@@ -31,7 +31,15 @@ fn task_ids(cluster: &Secured) -> Vec<String> {
 #[tokio::test]
 async fn masters_keep_their_data_and_the_agent_follows() {
     let mut cluster = Secured::deploy(&[AGENT]).await;
-    let tasks = task_ids(&cluster);
+    let (tasks, hosts) = (task_ids(&cluster), "1=127.0.1.1,2=127.0.1.2,3=127.0.1.3");
+    cluster.add_timer("early").await;
+    cluster.add_timer("late").await;
+    cluster.work.assert_fails("server readdress --prepare 1=127.0.1.1", "a host for master 2");
+    let by_timer = format!("server readdress --prepare {hosts} --context late");
+    cluster.work.assert_fails(&by_timer, "403");
+    let steps = cluster.work.run(&format!("server readdress --prepare {hosts}"));
+    assert_eq!(steps.matches("systemctl start holdfast-heal.service").count(), 2, "{steps}");
+    cluster.catch_up("early").await;
     for host in MASTERS {
         cluster.stop("master", host);
     }
@@ -39,7 +47,6 @@ async fn masters_keep_their_data_and_the_agent_follows() {
     assert!(introduces(&cluster, "127.0.0.1/master").await);
 
     for host in MASTERS {
-        let hosts = "1=127.0.1.1,2=127.0.1.2,3=127.0.1.3";
         cluster
             .work
             .run(&format!("server readdress {hosts} --config out/hosts/{host}/master.toml"));
@@ -49,4 +56,6 @@ async fn masters_keep_their_data_and_the_agent_follows() {
     cluster.wait_for("server list", "127.0.1.", 6).await;
     cluster.work.run("reservation create --agent S0 --role x --resources cpus:0.1 --wait");
     assert_eq!(task_ids(&cluster), tasks);
+    cluster.catch_up("early").await;
+    assert!(cluster.timer_status("late").contains("knows only former addresses"));
 }

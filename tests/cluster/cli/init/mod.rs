@@ -5,16 +5,20 @@
 //! - `running.rs`: a cluster that runs on those files
 //! - `addresses.rs`: all masters of that cluster change their addresses
 //! - `self_managed.rs`: masters' tokens and `ca rotate` in that cluster
+//! - `timers.rs`: the timers that must outlast both
+//! - `credentials.rs`: its secrets are rotated, and teams cannot reach a master's files
 //! - `restores.rs`: its masters are restored in place, and on a new machine
 //! - `guide.rs`: the operations guide's changes to that cluster
 
 mod addresses;
+mod credentials;
 mod files;
 mod guide;
 mod restores;
 mod running;
 mod self_managed;
 mod settings;
+mod timers;
 
 use std::fs;
 use std::path::PathBuf;
