@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Any, Generic, Self, TypeVar, cast
 from urllib.parse import quote, urlencode
 
-from ._config import Config, File, load, read_text
+from ._config import File, Source, read_text
 from ._events import Stream
 from ._leader import Leader, Reply, Request
 from .errors import ConfigError, Failed, Refused
@@ -54,12 +54,12 @@ KEYLESS = re.compile(
 class Runner:
     """Owns the thread and the connections."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, source: Source) -> None:
         started: Future[tuple[asyncio.AbstractEventLoop, Leader]] = Future()
         self.stop, self.is_closed = asyncio.Event(), False
 
         async def serve() -> None:
-            leader = Leader(config)
+            leader = Leader(source)
             async with leader.session:
                 started.set_result((asyncio.get_running_loop(), leader))
                 await self.stop.wait()
@@ -125,7 +125,7 @@ class Client:
         identity = {"credential": credential, "principal": principal, "secret": secret}
         tls = {"tls-ca": tls_ca, "tls-cert": tls_cert, "tls-key": tls_key}
         self.timeout = timeout
-        self._runner = Runner(load(context, {"master": master, **identity, **tls}))
+        self._runner = Runner(Source(context, {"master": master, **identity, **tls}))
         self._close = weakref.finalize(self, self._runner.close)
 
     def agents(self, **filters: Parameter) -> list[Agent]:

@@ -15,32 +15,82 @@ from typing import Any
 from .errors import ConfigError
 
 File = str | os.PathLike[str]
+Login = tuple[str, str] | None
+Stamp = tuple[int, int, int] | None
 
-CONTEXT_KEYS = ("master", "principal", "credential", "tls-ca", "tls-cert", "tls-key")
+FILE_KEYS = ("credential", "tls-ca", "tls-cert", "tls-key")
+CONTEXT_KEYS = ("master", "principal", *FILE_KEYS)
+MEMBERS = "members.json"
 FILE_BYTES_MAX = 16 << 20
 
 
 @dataclass(frozen=True)
 class Config:
     masters: list[str]
-    login: tuple[str, str] | None = field(repr=False)
+    login: Login = field(repr=False)
     tls: ssl.SSLContext | None
 
 
-def load(context: str | None, arguments: dict[str, Any]) -> Config:
-    """`arguments` is keyed by the names of the flags."""
-    given = {key: value for key, value in arguments.items() if value is not None}
-    names = {key: "HOLDFAST_" + key.upper().replace("-", "_") for key in (*CONTEXT_KEYS, "secret")}
-    settings = {key: value for key, name in names.items() if (value := os.environ.get(name))}
-    saved = {}
-    if context or (context is None and "master" not in settings | given):
-        saved = read_context(context or os.environ.get("HOLDFAST_CONTEXT"))
-    for layer in saved, given:
-        # A file from a weaker source must not replace the caller's identity.
-        if "principal" in layer or "secret" in layer:
-            settings.pop("credential", None)
-        settings |= layer
+class Source:
+    """The settings of one client, which follow their files.
 
+    The environment, the working directory and the name of the context are those of the creation,
+    so that `holdfast context use` does not move a running program to another cluster.
+    """
+
+    def __init__(self, context: str | None, arguments: dict[str, Any]) -> None:
+        """`arguments` is keyed by the names of the flags."""
+        self.given = absolute({key: it for key, it in arguments.items() if it is not None})
+        flags = (*CONTEXT_KEYS, "secret")
+        names = {key: "HOLDFAST_" + key.upper().replace("-", "_") for key in flags}
+        variables = {key: value for key, name in names.items() if (value := os.environ.get(name))}
+        self.variables, self.path, self.context = absolute(variables), config_path(), None
+        if context or (context is None and "master" not in variables | self.given):
+            named = context or os.environ.get("HOLDFAST_CONTEXT")
+            self.context = named or read_table(self.path).get("current")
+        self.stamps: dict[File, Stamp] = {}
+        self.config = self.read()
+
+    def read(self) -> Config:
+        # Each stamp is taken before its file is read, so that no change goes unnoticed.
+        settings, saved = dict(self.variables), {}
+        if self.context is not None:
+            self.stamps = {it: stamp(it) for it in (self.path, self.path.with_name(MEMBERS))}
+            saved = read_context(self.path, self.context)
+        for layer in saved, self.given:
+            # A file from a weaker source must not replace the caller's identity.
+            if "principal" in layer or "secret" in layer:
+                settings.pop("credential", None)
+            settings |= layer
+        files = absolute(settings)
+        self.stamps |= {files[key]: stamp(files[key]) for key in FILE_KEYS if files.get(key)}
+        return load(files)
+
+    def refresh(self) -> None:
+        """Reads changed files again. One that is missing or half written changes nothing."""
+        if any(stamp(path) != old for path, old in self.stamps.items()):
+            with suppress(ConfigError):
+                new = self.read()
+                # The secret must not start to travel in the clear.
+                if new.tls or not self.config.tls:
+                    self.config = new
+
+
+def stamp(path: File) -> Stamp:
+    try:
+        found = os.stat(path)
+    except OSError:
+        return None
+    return found.st_ino, found.st_size, found.st_mtime_ns
+
+
+def absolute(settings: dict[str, Any]) -> dict[str, Any]:
+    keys = [key for key in FILE_KEYS if settings.get(key)]
+    paths = {key: Path(os.fspath(settings[key]).removeprefix("file://")) for key in keys}
+    return settings | {key: str(path.absolute()) for key, path in paths.items()}
+
+
+def load(settings: dict[str, Any]) -> Config:
     masters, tls = split(settings.get("master", "127.0.0.1:5050")), load_tls(settings)
     if not masters:
         raise ConfigError("the list of masters is empty")
@@ -82,27 +132,30 @@ def read_text(path: File) -> str:
     return re.sub("\r\n?", "\n", text.lstrip("\ufeff"))
 
 
-def read_context(name: str | None) -> dict[str, Any]:
-    """Returns the settings of the named context, or else of the current one if there is one."""
+def config_path() -> Path:
     home = os.environ.get("XDG_CONFIG_HOME", "")
     # The XDG specification says to ignore a relative path.
     home = home if os.path.isabs(home) else os.path.expanduser("~/.config")
-    path = Path(home, "holdfast/config.toml")
+    return Path(home, "holdfast/config.toml")
 
-    def require(condition: bool, key: str, expected: str) -> None:
-        if not condition:
-            raise ConfigError(f"{path}, key '{key}': expected {expected}")
 
+def read_table(path: Path) -> dict[str, Any]:
     try:
         table = tomllib.loads(read_text(path)) if path.exists() else {}
     except (OSError, tomllib.TOMLDecodeError) as error:
         raise ConfigError(f"{path}: {error}") from None
     for key, value in table.items():
-        is_known = type(value) is {"current": str, "context": dict}.get(key)
-        require(is_known, key, 'current = "NAME" or [context.NAME]')
-    name, contexts = name or table.get("current"), table.get("context", {})
-    if name is None:
-        return {}
+        if type(value) is not {"current": str, "context": dict}.get(key):
+            raise ConfigError(f'{path}, key {key!r}: expected current = "NAME" or [context.NAME]')
+    return table
+
+
+def read_context(path: Path, name: str) -> dict[str, Any]:
+    def require(condition: bool, key: str, expected: str) -> None:
+        if not condition:
+            raise ConfigError(f"{path}, key '{key}': expected {expected}")
+
+    contexts = read_table(path).get("context", {})
     if name not in contexts:
         known = ", ".join(contexts) or "none"
         raise ConfigError(f"there is no context {name!r}; {path} has {known}")
@@ -117,17 +170,18 @@ def read_context(name: str | None) -> dict[str, Any]:
         settings[flag] = split(values) if flag == "master" else values[0]
     # The command line keeps this cache, so that a context outlives its masters. It is optional.
     with suppress(ConfigError, ValueError, LookupError, TypeError):
-        learned = json.loads(read_text(path.with_name("members.json")))[name]
+        learned = json.loads(read_text(path.with_name(MEMBERS)))[name]
         if split(learned["configured"]) == settings["master"]:
             kept = [it for it in learned["configured"] if it not in learned["retired"]]
-            settings["master"] = kept + [address(it) for it in learned["members"]]
+            others = learned["members"] + learned.get("announced", [])
+            settings["master"] = kept + [address(it) for it in others]
     return settings
 
 
-def load_login(settings: dict[str, Any]) -> tuple[str, str] | None:
+def load_login(settings: dict[str, Any]) -> Login:
     source, login = "credential", settings
     if settings.get("credential"):
-        source = os.fspath(settings["credential"]).removeprefix("file://")
+        source = settings["credential"]
         try:
             login = json.loads(read_text(source))
         except json.JSONDecodeError as error:

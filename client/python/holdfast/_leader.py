@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from ._config import Config
+from ._config import Config, Login, Source
 from .errors import ConfigError, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 
 T = TypeVar("T")
@@ -34,6 +34,8 @@ BACKOFF = 0.05
 FOLLOWER_DELAY, LEADERLESS_DELAY = 0.02, 0.2
 # The masters keep a key for at least 5 minutes. A later repeat could execute the call again.
 KEY_RETRY_MAX = 270.0
+# `principal rotate` replaces a credential file only after the masters have revoked its secret.
+CREDENTIAL_WAIT = 2.0
 ADDRESSES_MAX = 32
 NETWORK_ERRORS = (aiohttp.ClientError, OSError)
 
@@ -145,20 +147,22 @@ async def first_success(job: Callable[[str], Awaitable[T]], items: Iterable[str]
 class Leader:
     """Sends requests to whichever master leads. Used only on its event loop."""
 
-    def __init__(self, config: Config) -> None:
-        self.config = config
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        # The last login with which a call has succeeded.
+        self.accepted: Login = None
         self.contact: Contact | None = None
         self.addresses: dict[str, list[str]] = {}
         self.lookups: dict[str, asyncio.Task[None]] = {}
         self.probes: dict[tuple[Endpoint, str], asyncio.Task[aiohttp.ClientResponse | Exception]]
         self.probes = {}
-        self.headers = {"Holdfast-Errors": "json"}
-        if config.login:
-            token = base64.b64encode(":".join(config.login).encode()).decode()
-            self.headers["Authorization"] = f"Basic {token}"
         # A limit on connections would let stalled calls keep the search for a leader from running.
-        connector = aiohttp.TCPConnector(limit=0, ssl=config.tls or True)
+        connector = aiohttp.TCPConnector(limit=0)
         self.session = aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout())
+
+    @property
+    def config(self) -> Config:
+        return self.source.config
 
     async def send(self, request: Request, timeout: float) -> Reply:
         progress = Progress()
@@ -190,10 +194,12 @@ class Leader:
         # A call with a single attempt goes only to a master that has just answered.
         contact = self.contact if is_repeatable else None
         while is_repeatable or not progress.unsettled:
+            self.source.refresh()
             try:
                 contact = contact or await self.find(self.config.masters, failures)
+                login = self.config.login
                 failures[contact.endpoint] += 1
-                sending = self.attempt(contact.endpoint, request, progress)
+                sending = self.attempt(contact.endpoint, request, login, progress)
                 # A repeat waits longer, because the master may only be slow.
                 patience = min(PROBE_TIMEOUT * failures[contact.endpoint], SEARCH_TIMEOUT)
                 if is_repeatable:
@@ -216,12 +222,32 @@ class Leader:
                 continue
             self.contact = reply.contact
             if status < 300:
+                self.accepted = login
                 return reply
+            if status == 401 and await self.is_replaced(login):
+                continue
             raise Unavailable(str(reply.refusal())) if status == 500 else reply.refusal()
         raise Unavailable(progress.cause)
 
-    async def attempt(self, endpoint: Endpoint, request: Request, progress: Progress) -> Reply:
-        headers = {**self.headers, **request.headers}
+    async def is_replaced(self, refused: Login) -> bool:
+        """Waits briefly for the successor of a secret that has worked before."""
+        if refused and refused == self.accepted:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CREDENTIAL_WAIT):
+                    while self.config.login == refused:
+                        await asyncio.sleep(BACKOFF)
+                        self.source.refresh()
+            self.accepted = None
+        return self.config.login != refused
+
+    async def attempt(
+        self, endpoint: Endpoint, request: Request, login: Login, progress: Progress
+    ) -> Reply:
+        headers = {"Holdfast-Errors": "json"}
+        if login:
+            token = base64.b64encode(":".join(login).encode()).decode()
+            headers["Authorization"] = f"Basic {token}"
+        headers.update(request.headers)
         if request.key:
             headers["Idempotency-Key"] = request.key
         progress.unsettled += 1
@@ -252,6 +278,7 @@ class Leader:
             data=body,
             allow_redirects=False,
             middlewares=() if method == "GET" else (send_once,),
+            ssl=self.config.tls or True,
             server_hostname=name.hostname if self.config.tls else None,
         )
 

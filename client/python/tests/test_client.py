@@ -117,6 +117,20 @@ class Calls(unittest.TestCase):
         client.apply({})
         self.assertEqual((len(set(keys(leader))), len(follower.calls)), (2, 5))
 
+    def test_a_revoked_secret_is_replaced_from_its_file(self) -> None:
+        path = Path(self.enterContext(TemporaryDirectory()), "login.json")
+        path.write_text('{"principal": "p", "secret": "s"}')
+
+        def rotate(call: Handler) -> None:
+            answer(401)(call)
+            path.write_text('{"principal": "p", "secret": "new"}')
+
+        leader = self.master(answer(200, []), rotate, answer(200, []))
+        client = self.enterContext(Client(leader.address, credential=path))
+        self.assertEqual([client.agents(), client.agents()], [[], []])
+        sent = [it.headers["Authorization"] for it in leader.calls]
+        self.assertEqual(sent, ["Basic cDpz", "Basic cDpz", "Basic cDpuZXc="])
+
     def test_the_error_says_whether_a_write_may_have_happened(self) -> None:
         partial = answer(504, {"reason": "WAIT_TIMEOUT", "applied": {"volumes": []}})
         pending = answer(504, {"reason": "WAIT_TIMEOUT"})

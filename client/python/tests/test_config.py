@@ -5,10 +5,15 @@ import os
 import tempfile
 import unittest
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
 from holdfast import ConfigError
-from holdfast._config import load
+from holdfast._config import Config, Source
+
+
+def load(context: str | None, arguments: dict[str, Any]) -> Config:
+    return Source(context, arguments).config
 
 
 class Contexts(unittest.TestCase):
@@ -53,6 +58,21 @@ class Contexts(unittest.TestCase):
         self.file.with_name("members.json").write_text(json.dumps({"a": learned, "b": learned}))
         self.assertEqual(load("a", {}).masters, ["a:2", "a:3"])
         self.assertEqual(load("b", {}).masters, ["b:1", "[::1]:2"])
+
+    def test_a_running_client_follows_the_files_of_its_own_context(self) -> None:
+        source, text = Source(None, {}), self.file.read_text()
+        learned = {"configured": ["a:1", "a:2"], "members": [], "retired": [], "announced": ["c:1"]}
+        for path, content, masters, secret in [
+            (self.file, text.replace("current = 'a'", "current = 'b'"), "a:1 a:2", "hidden"),
+            (self.login, "", "a:1 a:2", "hidden"),
+            (self.login, '{"principal": "ops", "secret": "new"}', "a:1 a:2", "new"),
+            (self.file.with_name("members.json"), json.dumps({"a": learned}), "a:1 a:2 c:1", "new"),
+            (self.file, "[", "a:1 a:2 c:1", "new"),
+            (self.file, text.replace("'a:1', 'a:2'", "'d:1'"), "d:1", "new"),
+        ]:
+            path.write_text(content)
+            source.refresh()
+            self.assertEqual(source.config, Config(masters.split(), ("ops", secret), None))
 
     def test_errors_name_their_cause(self) -> None:
         for text, expected in {

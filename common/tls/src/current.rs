@@ -2,6 +2,7 @@
 //! configuration for longer than a certificate or an authority lasts.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
@@ -12,6 +13,18 @@ use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use crate::Shared;
 
 impl Shared {
+    /// Loads replaced files in a program that does not poll them. A file that is missing or only
+    /// half written leaves the previous ones in use.
+    fn refresh(&self) {
+        let is_changed = || *self.loaded.lock() != self.files.stamp();
+        if !self.is_polled.load(Ordering::Relaxed)
+            && is_changed()
+            && let Err(error) = self.reload()
+        {
+            tracing::debug!(%error, "cannot reload the certificates; keeping the old ones");
+        }
+    }
+
     fn verifier(&self) -> Arc<WebPkiServerVerifier> {
         Arc::clone(&self.current.read().server_verifier)
     }
@@ -36,6 +49,7 @@ impl ServerCertVerifier for Shared {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        self.refresh();
         self.verifier().verify_server_cert(leaf, intermediates, name, ocsp_response, now)
     }
 

@@ -2,6 +2,7 @@
 //! Reloaded files apply to new connections only.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::files::Stamp;
@@ -21,6 +22,7 @@ impl Tls {
     /// certificates in use. Also warns before our certificate expires. Runs until the process
     /// exits.
     pub async fn renew(self) {
+        self.0.is_polled.store(true, Ordering::Relaxed);
         let mut reloader = Reloader::default();
         loop {
             let shared = Arc::clone(&self.0);

@@ -149,6 +149,35 @@ async fn reload_affects_only_new_connections() {
 }
 
 #[tokio::test]
+async fn an_http_client_reads_a_replaced_ca_file_without_polling() {
+    let dir = TempDir::new().unwrap();
+    let authorities = ["first", "later"].map(|name| Authority::new(dir.path(), name));
+    let servers = authorities.each_ref().map(|authority| {
+        load(Some(&authority.issue(dir.path(), "s", Validity::Valid)), None, ClientAuth::Optional)
+    });
+    let [first, later] = authorities.map(|it| std::fs::read_to_string(it.ca).unwrap());
+    let path = dir.path().join("trusted.pem");
+    std::fs::write(&path, &first).unwrap();
+    let files = Files { ca: Some(path.clone()), ..Files::default() };
+    let mut config = Tls::load(files, ClientAuth::Optional).unwrap().client_config();
+    config.resumption = rustls::client::Resumption::disabled();
+    let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for (text, expected) in
+        [(String::new(), [true, false]), (first + &later, [true, true]), (later, [false, true])]
+    {
+        std::fs::write(&path, text).unwrap();
+        for (server, expected) in servers.iter().zip(expected) {
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (accepted, peer) = listener.accept().await.unwrap();
+            let connecting = connector.connect("127.0.0.1".try_into().unwrap(), stream);
+            let (_, connected) = tokio::join!(server.accept(accepted, peer), connecting);
+            assert_eq!(connected.is_ok(), expected);
+        }
+    }
+}
+
+#[tokio::test]
 async fn plain_http_gets_an_error_response() {
     let dir = TempDir::new().unwrap();
     let own_ca = Authority::new(dir.path(), "ours");
