@@ -57,11 +57,17 @@ pub(crate) async fn run(tls: Tls, masters: MasterClient, driver: watch::Receiver
 
 async fn save_masters(tls: &Tls, masters: &[String]) -> Result<(), String> {
     let certificate = tls.files().cert.as_ref().ok_or("no certificate is set")?;
-    let (path, text) = (certificate.with_file_name(MASTERS_FILE), masters.join("\n") + "\n");
-    off_thread(move || {
-        durable::write(&path, text, 0o600).map_err(|error| format!("{}: {error}", path.display()))
-    })
-    .await
+    let (path, masters) = (certificate.with_file_name(MASTERS_FILE), masters.to_vec());
+    off_thread(move || write_masters(&path, &masters)).await
+}
+
+/// Keeps the file if no master is known, which is the case while the agent stops.
+fn write_masters(path: &Path, masters: &[String]) -> Result<(), String> {
+    if masters.is_empty() {
+        return Ok(());
+    }
+    let written = durable::write(path, masters.join("\n") + "\n", 0o600);
+    written.map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// Returns the agents' shared settings, unless this agent's certificate is not from Holdfast.
@@ -212,4 +218,18 @@ async fn off_thread<T: Send + 'static>(
 
 fn read(path: &Path) -> Result<String, String> {
     edge::input::read_file(path).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_keeps_the_known_masters() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(MASTERS_FILE);
+        write_masters(&path, &["a:1".to_owned(), "b:1".to_owned()]).unwrap();
+        write_masters(&path, &[]).unwrap();
+        assert_eq!(read(&path).unwrap(), "a:1\nb:1\n");
+    }
 }
