@@ -12,6 +12,7 @@
 //! - [`config`]: flags and their validation
 //! - [`keyring`]: the key file, and the encryption of secrets
 //! - [`offline`]: backup, recovery and dumps of a stopped master
+//! - [`rotated_secrets`]: this master's copy of the secrets that replace its credentials file's
 //! - `authorities`: renews this master's certificates, and rotates their authorities
 //! - `background`: the tasks that run beside the API
 //! - `recovery_report`: the report that `holdfast recover` leaves
@@ -27,6 +28,7 @@ pub mod keyring;
 pub mod offline;
 mod process;
 mod recovery_report;
+pub mod rotated_secrets;
 
 pub mod api;
 mod metrics;
@@ -168,6 +170,9 @@ async fn serve(config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
     api::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
     let principals = config.authenticator.principals().clone();
     principals.replace(&handle.accounts().borrow());
+    // Without a leader, the state may lack a rotation. A background task reports a damaged copy.
+    principals
+        .add_rotated(&rotated_secrets::read(&config.identities.issuer_dir).unwrap_or_default());
     tasks.spawn(acl_sync::watch_principals(handle.clone(), principals));
     tasks.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     tasks.spawn(handle.clone().run_membership_worker());

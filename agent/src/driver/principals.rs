@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use agent_protocol::account::Accounts;
+use agent_protocol::rotated::AcceptedSecrets;
 use agent_protocol::settings::Applied;
 use edge::auth::Principals;
 use proto::holdfast::agent::access_report::Exec;
@@ -24,6 +25,8 @@ const FILE: &str = "meta/principals.json";
 const EXECS_MAX: usize = 1_024;
 /// Maximum number of records in one report.
 const BATCH_MAX: usize = 64;
+/// Maximum number of entries of the credentials file that the leader compares with its own.
+const FINGERPRINTS_MAX: usize = 64;
 /// The minimum time between reports, so that clients cannot flood the masters' log.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -52,9 +55,11 @@ struct Stored {
 }
 
 impl Stored {
-    /// Takes the masters' accounts, but keeps the revocations that a restore has made them lose.
+    /// Takes the masters' accounts, but keeps the revocations and rotations that a restore has made
+    /// them lose.
     fn update(&mut self, new: Accounts) {
         let old = std::mem::replace(&mut self.accounts, new);
+        self.accounts.rotated.merge(&old.rotated);
         // The masters' entries go last, so that the oldest are dropped when the list is full.
         let theirs = std::mem::replace(&mut self.accounts.revoked, old.revoked.clone());
         self.lost_revocations = old.revoked;
@@ -148,11 +153,24 @@ impl PrincipalSync {
         tokio::join!(repeat(|| self.watch(&link)), repeat(|| self.report(&link)));
     }
 
+    fn accepted_secrets(&self) -> AcceptedSecrets {
+        let (file, stored) = (self.principals.file(), self.stored.borrow());
+        let versions =
+            stored.accounts.rotated.0.iter().map(|(name, it)| (name.clone(), it.version));
+        let in_file = file.names().filter_map(|it| Some((it.clone(), file.fingerprint(it)?)));
+        AcceptedSecrets {
+            versions: versions.collect(),
+            in_file: in_file.take(FINGERPRINTS_MAX).collect(),
+        }
+    }
+
+    /// Follows the leader's changes. Returns after a rotation, so that the next call reports it.
     async fn watch(self: &Arc<Self>, link: &Link) -> Result<(), Status> {
         let version = self.stored.borrow().accounts.version;
         let run_rules = self.stored.borrow().run_rules.clone();
-        let mut request =
-            Request::new(PrincipalsRequest { version, run_rules, settings: self.settings.clone() });
+        let (settings, reported) = (self.settings.clone(), self.accepted_secrets());
+        let secrets = serde_json::json!(reported).to_string();
+        let mut request = Request::new(PrincipalsRequest { version, run_rules, settings, secrets });
         link.add_token(&mut request);
         let mut client = PrincipalServiceClient::new(link.channel.clone());
         let mut updates = client.watch(request).await?.into_inner();
@@ -167,6 +185,9 @@ impl PrincipalSync {
                 stored.publish(&self.principals);
             });
             self.save().await;
+            if self.accepted_secrets() != reported {
+                break;
+            }
         }
         Ok(())
     }
@@ -203,6 +224,7 @@ async fn repeat<F: Future<Output = Result<(), Status>>>(call: impl Fn() -> F) {
 #[cfg(test)]
 mod tests {
     use agent_protocol::account::{Account, Rights};
+    use agent_protocol::rotated::RotatedSecret;
     use resources::types::id::Principal;
 
     use super::*;
@@ -221,6 +243,8 @@ mod tests {
         let backup = Accounts { by_name: [(name.clone(), account)].into(), ..Accounts::default() };
         let mut later = backup.clone();
         later.revoke("d1");
+        let secret = RotatedSecret { version: 1, digest: "d2".to_owned() };
+        later.rotated.0.insert(Principal::new("operator"), secret);
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("meta")).unwrap();
         let sync = PrincipalSync::open(dir.path(), &Principals::default(), None);
@@ -242,6 +266,7 @@ mod tests {
         assert_eq!(*principals.accounts(), later);
         stored.update(backup);
         assert_eq!(stored.accounts.by_name[&name].digest, None);
+        assert_eq!(stored.accounts.rotated, later.rotated);
         let report = stored.report();
         assert_eq!((report.revoked.concat(), report.execs[0].unix_nanos), ("d1".to_owned(), 7));
         stored.acknowledge(&report);

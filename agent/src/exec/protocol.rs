@@ -135,6 +135,9 @@ pub(crate) struct ProcessPlan {
     /// The users of other teams, whose uids it must not get.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) foreign_users: Vec<String>,
+    /// For a team, the directories of a master, to which it must have no rights.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) master_dirs: Vec<PathBuf>,
     /// The volumes that appear in the directory under a single name.
     pub(crate) volumes: Vec<VolumePlan>,
     /// The files to fetch into the directory.

@@ -8,6 +8,7 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::rotated::RotatedSecrets;
 use crate::team::Teams;
 
 /// Maximum number of accounts, and of revoked secrets that are remembered.
@@ -139,6 +140,9 @@ pub struct Accounts {
     /// The records of the teams' roles.
     #[serde(default, skip_serializing_if = "Teams::is_empty")]
     pub teams: Teams,
+    /// The new secrets of principals in the credentials files. Agents of 0.6.0 ignore them.
+    #[serde(default, skip_serializing_if = "RotatedSecrets::is_empty")]
+    pub rotated: RotatedSecrets,
 }
 
 impl Accounts {

@@ -5,6 +5,8 @@
 //! - `backup`: messages about the backups that agents store and restore
 //! - `copy`: the stamps that tell the copies of a volume apart
 //! - `message`: messages between master and agent
+//! - `rotated`: the secrets that have replaced those of the credentials files
+//! - `rivals`: the exchange between an agent and the masters of another incarnation
 //! - `settings`: the flags that hosts share
 //! - `team`: the Unix users, backup directory and share of each team
 //! - `transfer`: messages about the volumes that agents copy for a move
@@ -25,6 +27,8 @@ pub mod copy;
 pub mod disk;
 pub mod heartbeat;
 pub mod message;
+pub mod rivals;
+pub mod rotated;
 pub mod settings;
 pub mod team;
 pub mod transfer;

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use self::rotation::Rotation;
 use self::store::Store;
 use crate::leader::Handle;
+use crate::state::agents::tokens::RotationStep;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for the files, whose disk may hang.
@@ -42,6 +43,8 @@ pub(crate) struct Wanted {
     pub(crate) trust: Trust,
     /// Whether a certificate must be from the current issuer. That of `init` is from the root.
     pub(crate) checks_issuer: bool,
+    /// The start of the rotation, once it has finished.
+    pub(crate) rotated_at: Option<SystemTime>,
 }
 
 impl Wanted {
@@ -59,6 +62,8 @@ pub(crate) struct Manager {
     store: Arc<tokio::sync::Mutex<Store>>,
     /// The public port, and the Raft port.
     ports: [Tls; 2],
+    /// The step of the files at the last update.
+    step: Mutex<Option<RotationStep>>,
     /// `None` until the first rotation.
     pub(crate) wanted: watch::Sender<Option<Wanted>>,
     /// The last report of each agent. Only those of the current term count, because another leader
@@ -72,7 +77,19 @@ impl Manager {
         let mut store = Store::new(dir, ports.each_ref().map(Tls::files))?;
         [store.ports[0].hosts, store.ports[1].hosts] = hosts;
         let (store, wanted) = (Arc::new(store.into()), watch::Sender::new(None));
-        Some(Arc::new(Self { store, ports, wanted, agents: Mutex::default() }))
+        Some(Arc::new(Self {
+            store,
+            ports,
+            step: Mutex::default(),
+            wanted,
+            agents: Mutex::default(),
+        }))
+    }
+
+    /// Returns the step of this master's files, once they have been read. After a restore, it can
+    /// be ahead of the step in the log, or behind it.
+    pub(crate) fn step(&self) -> Option<RotationStep> {
+        *self.step.lock()
     }
 
     /// Runs `work` on a blocking thread, while nothing else changes the files.
@@ -90,7 +107,7 @@ impl Manager {
     /// Stores `offered` if it is a later step, and renews the certificates that need it.
     pub(crate) async fn update(&self, offered: Option<Rotation>) -> Result<Report, String> {
         let (ports, wanted) = (self.ports.clone(), self.wanted.clone());
-        self.with_store(move |store| {
+        let updated = self.with_store(move |store| {
             let rotation = store.accept(offered)?;
             let load = || {
                 let is_changed = store.maintain(rotation.as_ref(), SystemTime::now())?;
@@ -107,8 +124,10 @@ impl Manager {
             };
             let fault = load().err();
             Ok(Report { rotation, fault })
-        })
-        .await
+        });
+        let report = updated.await?;
+        *self.step.lock() = Some(report.rotation.as_ref().map(|it| it.step).unwrap_or_default());
+        Ok(report)
     }
 
     /// Calls [`Self::update`] on another master.

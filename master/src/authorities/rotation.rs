@@ -19,7 +19,7 @@ pub(crate) struct Signer {
 
 impl Signer {
     /// Returns a new root, and an intermediate below it. Nothing needs the root's key afterwards.
-    pub(super) fn generate(title: &str, now: SystemTime) -> Result<(Authorities, Self), String> {
+    pub(crate) fn generate(title: &str, now: SystemTime) -> Result<(Authorities, Self), String> {
         let (root_key, key) = (generate_key()?, generate_key()?);
         let root = sign_root(&root_key, title, now)?;
         let certificate =
@@ -97,7 +97,10 @@ impl Rotation {
         let [public, peer] = self.ports.each_ref().map(|port| {
             let pin = Authorities::parse(&port.trusted)?.pin();
             let (pem, trust) = (port.trusted.clone(), Trust::new(pin, port.signer.issuer()?.key()));
-            Ok::<_, String>(Wanted { pem, trust, checks_issuer: self.checks_issuer() })
+            let signer = Leaf::from_pem(&port.signer.certificate);
+            let is_finished = self.step.phase == RotationPhase::Finished;
+            let rotated_at = signer.filter(|_| is_finished).map(|it| it.issued_at());
+            Ok::<_, String>(Wanted { pem, trust, checks_issuer: self.checks_issuer(), rotated_at })
         });
         Ok([public?, peer?])
     }

@@ -4,10 +4,12 @@
 //! - `services/`: the driver of the built-in scheduler, which makes a framework's calls in process
 //! - `elections.rs`: measures the gap before each election
 //! - `keys.rs`: watches the keys for secrets
+//! - `secrets.rs`: keeps this master's copy of the rotated secrets
 //! - `settings.rs`: keeps this master's copy of the shared settings
 
 mod elections;
 mod keys;
+mod secrets;
 pub(crate) mod services;
 mod settings;
 
@@ -27,6 +29,9 @@ pub(crate) fn start(app: &Arc<App>, tasks: &mut JoinSet<()>) {
     let app = || Arc::clone(app);
     tasks.spawn(keys::watch(app()));
     tasks.spawn(settings::watch(app()));
+    if app().config.identities.is_self_managed {
+        tasks.spawn(secrets::watch(app()));
+    }
     if let Some(certificates) = app().authorities.clone() {
         tasks.spawn(certificates.run(app().handle.clone()));
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use agent_protocol::account::check_name;
+use agent_protocol::rotated::AGENT_PREFIX;
 use clap::{ArgMatches, Subcommand};
 use client::{Credential, Request};
 use durable::Draft;
@@ -19,6 +20,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::context::{CA_DATA, SECRET};
+use super::own_secret::{self, OwnFile};
 use crate::cli::client::context::CONTEXTS;
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
@@ -27,6 +29,8 @@ use crate::exit::Failure;
 
 /// 190 bits.
 const SECRET_LENGTH: usize = 32;
+/// The principal with which `holdfast init add` lets a master join.
+const JOIN: &str = "join";
 /// The longest wait for the followers to accept a new secret.
 const FOLLOWER_WAIT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -90,7 +94,11 @@ pub(crate) enum Command {
     #[command(after_help = "Example: holdfast principal rotate alice")]
     Rotate {
         /// Name of the principal
-        name: String,
+        #[arg(required_unless_present = "hosts")]
+        name: Option<String>,
+        /// Retire the secrets that `holdfast init` gave to hosts, which then use only certificates
+        #[arg(long, conflicts_with_all = ["name", "libmesos", "file"])]
+        hosts: bool,
         /// Let a framework's driver of libmesos use the new secret [default: as before]
         #[arg(long)]
         libmesos: bool,
@@ -120,7 +128,10 @@ pub(crate) async fn run(
     command: Command,
     matches: &ArgMatches,
 ) -> Result<(), Failure> {
-    let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
+    let pending = OwnFile::of(client, matches).and_then(|it| it.pending()).filter(
+        |it| matches!(&command, Command::Rotate { name: Some(name), .. } if *name == it.principal),
+    );
+    let secret = pending.map_or_else(new_secret, |it| it.secret);
     let secret_sha256 = secret_digest(&secret);
     let (request, principal, draft) = match command {
         Command::Create { name, role, user, framework: true, libmesos, file, .. } => {
@@ -152,7 +163,8 @@ pub(crate) async fn run(
             }
             (routes::create_principal(&body), body.name, draft)
         }
-        Command::Rotate { name, libmesos, file } => {
+        Command::Rotate { name: None, .. } => return retire_hosts(client, output).await,
+        Command::Rotate { name: Some(name), libmesos, file, .. } => {
             let draft = file.as_deref().map(prepare_file).transpose()?;
             let all = client.get(routes::list_principals()).await?.value;
             let old = all.into_iter().find(|it| it.name == name).and_then(|it| it.framework);
@@ -182,6 +194,63 @@ pub(crate) async fn run(
     set_secret(client, output, matches, request.into(), credential, draft).await
 }
 
+fn new_secret() -> String {
+    Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH)
+}
+
+/// Gives the principals of hosts secrets that nobody keeps.
+async fn retire_hosts(client: &mut Client, output: Output) -> Result<(), Failure> {
+    let all = client.get(routes::list_principals()).await?.value;
+    let mut retired = Vec::new();
+    for name in [AGENT_PREFIX, JOIN] {
+        let is_meant = |it: &str| it == name || name == AGENT_PREFIX && it.starts_with(name);
+        let names = all.iter().map(|it| it.name.as_str()).filter(|it| is_meant(it));
+        let names: Vec<_> = names.collect();
+        if !names.is_empty() {
+            let body = RotatePrincipal { secret_sha256: secret_digest(&new_secret()) };
+            send(client, routes::rotate_principal(name, &body).into()).await?;
+        }
+        retired.extend(names);
+    }
+    let line = format!("retired the secrets of hosts: {}", retired.len());
+    print_result(output, &json!({"retired": retired}), &line)
+}
+
+/// Sends the rotation of the caller's own secret, after which it cannot simply try again. `text` is
+/// the new context.
+async fn rotate_own(
+    client: &mut Client,
+    request: Request,
+    file: Option<OwnFile>,
+    (new, text): (&Credential, &str),
+) -> Result<(), Failure> {
+    let is_repeated = file.as_ref().is_some_and(|it| it.pending().is_some());
+    let file = file.filter(|it| it.prepare(new).is_ok());
+    // If the answer is lost, the client repeats the call with a secret that is then refused.
+    if let Err(failure) = send(client, request).await
+        && !own_secret::has_taken_effect(client, new).await
+    {
+        let is_refused = matches!(failure, Failure::Refused(_) | Failure::Conflict(_))
+            && !is_repeated
+            && client.get(routes::list_principals()).await.is_ok();
+        match file {
+            // A file that is left over only makes later commands check it.
+            Some(file) if is_refused => drop(file.discard()),
+            Some(_) => anstream::eprintln!("note: if the secret changes, the next command uses it"),
+            None if is_refused => {}
+            None => anstream::eprint!("note: if the secret changes, this context has it:\n{text}"),
+        }
+        return Err(failure);
+    }
+    match file.map(|it| (it.commit(new), it.path().display().to_string())) {
+        Some((Ok(()), path)) => anstream::eprintln!("note: {path} has the new secret"),
+        Some((Err(_), _)) | None => {
+            anstream::eprintln!("warning: your own secret has changed; import the new context");
+        }
+    }
+    Ok(())
+}
+
 /// Sends the request that sets a secret, and prints or writes its context.
 async fn set_secret(
     client: &mut Client,
@@ -204,9 +273,16 @@ async fn set_secret(
         let written = file.write_all(text.as_bytes());
         written.map_err(|error| Failure::Refused(format!("--file: {error}")))?;
     }
-    send(client, request).await?;
+    let new = Credential { principal: principal.clone(), secret };
+    let is_rotation = matches.subcommand().and_then(|it| it.1.subcommand_name()) == Some("rotate");
+    if is_rotation && client.credential().is_some_and(|it| it.principal == principal) {
+        let file = OwnFile::of(client, matches);
+        Box::pin(rotate_own(client, request, file, (&new, &text))).await?;
+    } else {
+        send(client, request).await?;
+    }
     let written = draft.map(Draft::commit);
-    wait_for_followers(client, Credential { principal: principal.clone(), secret }).await;
+    wait_for_followers(client, new).await;
     match written {
         Some(Ok(())) => {
             let line = format!("context of principal {principal} written");

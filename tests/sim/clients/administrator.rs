@@ -1,5 +1,5 @@
-//! An administrator who changes the shared settings and the principal of a framework, uses masters'
-//! tokens, and starts rotations of the authorities.
+//! An administrator who changes the shared settings, the principal of a framework and a secret of
+//! the credentials files, uses masters' tokens, and starts rotations of the authorities.
 //!
 //! The API checks these changes against real files and credentials, so they go to the leader's
 //! handle. Each carries the number of its round.
@@ -28,6 +28,8 @@ use crate::clients::operator::ClientContext;
 use crate::nodes::master::{Masters, RunningMaster};
 
 const PRINCIPAL: &str = "web";
+/// A principal of the credentials files.
+const IN_FILE: &str = "operator";
 const TIMEOUT: Duration = Duration::from_millis(700);
 const PAUSE: Duration = Duration::from_millis(150);
 
@@ -41,7 +43,7 @@ struct Register {
 
 /// The writes of each command of a round.
 #[derive(Debug, Default)]
-pub(crate) struct AdminObservations([Register; 6]);
+pub(crate) struct AdminObservations([Register; 7]);
 
 impl AdminObservations {
     /// Checks that no acknowledged change is lost, and that none is applied in part.
@@ -58,17 +60,24 @@ impl AdminObservations {
             _ => None,
         };
         let ids: Vec<_> = state.tokens().filter_map(Token::master_id).collect();
-        let last_join = self.0[5].acknowledged.as_ref();
+        let last_join = self.0[6].acknowledged.as_ref();
         if BTreeSet::from_iter(&ids).len() != ids.len()
             || last_join.is_some_and(|it| state.token(it).and_then(Token::master_id).is_none())
         {
             return Err(format!("masters have the ids {ids:?} after the join {last_join:?}"));
         }
         let rotation = state.rotation_step().generation.checked_sub(1).map(|it| it.to_string());
-        for (found, writes) in
-            [flags.agent.values().flatten().next(), user, digest, rotation.as_ref()]
-                .iter()
-                .zip(&self.0)
+        let rotated = state.accounts().rotated.0.get(&Principal::new(IN_FILE));
+        let rotated = rotated.map(|it| it.digest.trim_start_matches(IN_FILE).to_owned());
+        for (found, writes) in [
+            flags.agent.values().flatten().next(),
+            user,
+            digest,
+            rotated.as_ref(),
+            rotation.as_ref(),
+        ]
+        .iter()
+        .zip(&self.0)
         {
             if *found != writes.acknowledged.as_ref()
                 && !found.is_some_and(|it| writes.unknown.contains(it))
@@ -85,7 +94,7 @@ impl AdminObservations {
     }
 }
 
-fn rules(round: &str) -> [Rule; 3] {
+fn rules(round: &str) -> [Rule; 4] {
     let flags = Overlay::from([("round".to_owned(), Some(round.to_owned()))]);
     let rights =
         Rights::Framework { roles: [Role::star()].into(), users: [round.to_owned()].into() };
@@ -94,10 +103,12 @@ fn rules(round: &str) -> [Rule; 3] {
     let driver_secret = Some(Encrypted { key_id: round.to_owned(), fingerprint, bytes });
     let redefine = PrincipalUpdate { adopts: true, ..update(PrincipalAction::Redefine(rights)) };
     let rotate = PrincipalUpdate { driver_secret, ..update(PrincipalAction::Rotate(round.into())) };
+    let in_file = PrincipalAction::RotateInFile(format!("{IN_FILE}{round}"));
     [
         Rule::Settings(SharedFlags { master: flags.clone(), agent: flags }.into()),
         Rule::Principal(redefine.into()),
         Rule::Principal(rotate.into()),
+        Rule::Principal(PrincipalUpdate::new(Principal::new(IN_FILE), in_file).into()),
     ]
 }
 

@@ -123,7 +123,7 @@ impl MountPlan {
         *base == volume.source && beneath.as_os_str().is_empty()
     }
 
-    fn is_host(&self) -> bool {
+    pub(crate) fn is_host(&self) -> bool {
         matches!(self.source, Source::Path { is_host: true, .. })
     }
 

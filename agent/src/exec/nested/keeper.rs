@@ -28,6 +28,7 @@ use crate::exec::isolation::enter;
 use crate::exec::isolation::entry::{Entry, Exec};
 use crate::exec::program::{HelperRole, Program, SupervisorCommand};
 use crate::exec::protocol::JobOrder;
+use crate::exec::system::master_files;
 use crate::exec::system::process::{self, Backoff, pid_of};
 use crate::exec::system::user::User;
 
@@ -42,6 +43,9 @@ pub(super) struct Plan {
     /// The users of other teams, whose uids that user must not have.
     #[serde(default)]
     pub(super) foreign_users: Vec<String>,
+    /// For a team, the directories of a master, to which the command must have no rights.
+    #[serde(default)]
+    pub(super) master_dirs: Vec<std::path::PathBuf>,
     pub(super) environment: BTreeMap<String, String>,
     pub(super) program: Program,
     pub(super) has_terminal: bool,
@@ -184,7 +188,7 @@ fn keep() -> io::Result<()> {
 
 /// Starts the command. Returns a descriptor that becomes readable when the task exits, and the pid.
 fn start(plan: Plan, stdio: [OwnedFd; 3]) -> io::Result<(OwnedFd, Pid)> {
-    let Plan { entry, user, foreign_users, environment, program, has_terminal } = plan;
+    let Plan { entry, user, foreign_users, master_dirs, environment, program, has_terminal } = plan;
     let invalid_pid = || io::Error::other("invalid pid");
     let task = pidfd_open(pid_of(entry.pid).ok_or_else(invalid_pid)?, PidfdFlags::empty());
     // Checked after the descriptor is open, in case the pid was reused.
@@ -195,6 +199,11 @@ fn start(plan: Plan, stdio: [OwnedFd; 3]) -> io::Result<(OwnedFd, Pid)> {
     let image = entry.image_root();
     let user = user.map(|name| User::resolve(Some(&name), image.as_deref()));
     let user = user.transpose().map_err(io::Error::other)?;
+    // The task may have started before its role had a team. The command can enter any host path
+    // that the task has, so another user counts as one that sees the host.
+    let sees_host = image.is_none() || user.is_some();
+    master_files::check(user.as_ref().unwrap_or(&entry.user), &master_dirs, sees_host)
+        .map_err(io::Error::other)?;
     if let Some(user) = &user {
         user.check_not_among(&foreign_users).map_err(io::Error::other)?;
         let uid = Some(user.owner().uid);

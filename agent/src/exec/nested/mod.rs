@@ -59,6 +59,8 @@ pub(crate) struct Context {
     pub(crate) user: Option<String>,
     /// The users of other teams than that of the role.
     pub(crate) foreign_users: Vec<String>,
+    /// For a team's role, the directories of a master.
+    pub(crate) master_dirs: Vec<PathBuf>,
     /// Variables in addition to the task's.
     pub(crate) environment: BTreeMap<String, String>,
     /// The directory whose `containers/` holds the output files of children.
@@ -176,6 +178,7 @@ impl Containers {
             entry: context.entry.clone(),
             user: context.user.clone(),
             foreign_users: context.foreign_users.clone(),
+            master_dirs: context.master_dirs.clone(),
             environment: context.environment.clone(),
             program,
             has_terminal: terminal.is_some(),
@@ -285,6 +288,7 @@ pub(crate) async fn run(
         entry,
         user: None,
         foreign_users: Vec::new(),
+        master_dirs: Vec::new(),
         environment,
         program,
         has_terminal: false,

@@ -548,6 +548,7 @@ mod tests {
                 directory: used.path().join("new"),
                 user: user.map(str::to_owned),
                 foreign_users: Vec::new(),
+                master_dirs: Vec::new(),
                 volumes: Vec::new(),
                 files: fetches.then(|| file.clone()).into_iter().collect(),
                 mounts: Vec::new(),

@@ -10,8 +10,10 @@ use std::thread::{self, JoinHandle};
 use super::Input;
 use crate::exec::fetch::{Cancel, fetch};
 use crate::exec::image::{self, Image};
+use crate::exec::isolation::mounts::MountPlan;
 use crate::exec::logs;
 use crate::exec::protocol::{Companion, ProcessPlan};
+use crate::exec::system::master_files;
 use crate::exec::system::owner::{Owner, PRIVATE, set_access};
 use crate::exec::system::user::User;
 use crate::exec::volumes::access::group_of;
@@ -101,6 +103,12 @@ fn resolve(plan: &ProcessPlan, cancel: &Cancel) -> Result<Prepared, String> {
         user = User::with_ids(own.uid, own.gid, own.groups.clone())?;
     }
     user.check_not_among(&plan.foreign_users)?;
+    // Files are fetched on the host, with the rights of the user.
+    let sees_host = image.is_none()
+        || !plan.files.is_empty()
+        || plan.volumes.iter().any(|it| it.is_host_path)
+        || plan.mounts.iter().any(MountPlan::is_host);
+    master_files::check(&user, &plan.master_dirs, sees_host)?;
     user.add_groups(plan.volumes.iter().filter_map(|volume| volume.group));
     Ok(Prepared { owner: user.clone(), user, image: image.map(Arc::new), companions: Vec::new() })
 }

@@ -2,9 +2,11 @@
 //!
 //! - `process.rs`: reads `/proc` and kills processes
 //! - `user.rs`: resolves users, and runs code with their credentials
+//! - `master_files.rs`: the ids that no team may have, because they open a master's files
 //! - `owner.rs`: the owner and mode of a file
 //! - `paths.rs`: opens paths without following links
 
+pub(crate) mod master_files;
 pub(crate) mod owner;
 pub(crate) mod paths;
 pub(crate) mod process;

@@ -16,6 +16,7 @@ use crate::exec::nested::{Context, Launch, LaunchError, WindowSize};
 use crate::exec::program::Program;
 use crate::exec::protocol::TASKS;
 use crate::exec::runner::plan;
+use crate::exec::system::master_files;
 use crate::http::access::{self, Users};
 use crate::http::{current_view, plain, ready_driver, recovering};
 
@@ -187,17 +188,14 @@ async fn parent(
         Some(task_id) if name.len() > 1 => executor.directory.join(TASKS).join(task_id),
         _ => executor.directory.clone(),
     };
+    let (principals, role) = (request.server.access.authenticator.principals(), &executor.row.role);
     Ok(Context {
         entry,
         owner,
-        role: executor.row.role.clone(),
+        role: role.clone(),
         user: None,
-        foreign_users: request
-            .server
-            .access
-            .authenticator
-            .principals()
-            .foreign_users(&executor.row.role),
+        foreign_users: principals.foreign_users(role),
+        master_dirs: master_files::directories(principals, role, &request.server.work_dir),
         environment: Default::default(),
         directory,
     })

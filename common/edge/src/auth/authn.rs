@@ -113,7 +113,7 @@ impl Authenticator {
         if !required {
             return Ok(None);
         }
-        self.check(authorization, Some(&self.principals)).await.map(Some)
+        self.check(authorization, true).await.map(Some)
     }
 
     /// Returns whether any credentials are configured. Without them no request has a principal.
@@ -134,7 +134,7 @@ impl Authenticator {
         if self.credentials.is_empty() || authorization.is_none() {
             return if self.required.agents { Err(Unauthenticated) } else { Ok(None) };
         }
-        self.check(authorization, None).await.map(Some)
+        self.check(authorization, false).await.map(Some)
     }
 
     /// Returns the principal of a v0 driver that has answered a CRAM-MD5 challenge. As for agents,
@@ -164,11 +164,12 @@ impl Authenticator {
     async fn check(
         &self,
         authorization: Option<&str>,
-        accounts: Option<&Principals>,
+        allows_accounts: bool,
     ) -> Result<Principal, Unauthenticated> {
         let (principal, secret) = authorization.and_then(parse_basic).ok_or(Unauthenticated)?;
         let (principal, presented) = (Principal::new(principal), digest(&secret));
-        if accounts.is_some_and(|accounts| accounts.accepts(&principal, &presented)) {
+        let is_allowed = allows_accounts || self.principals.is_rotated(&principal);
+        if is_allowed && self.principals.accepts(&principal, &presented) {
             return Ok(principal);
         }
         let is_valid = match self.credentials.check(&principal, &presented) {
@@ -205,7 +206,10 @@ pub(super) fn parse_basic(header: &str) -> Option<(String, String)> {
 
 #[cfg(test)]
 mod tests {
+    use agent_protocol::rotated::{RotatedSecret, RotatedSecrets};
+
     use super::super::hashes::hash;
+    use super::super::principals::secret_digest;
     use super::*;
 
     const FILE: &str = r#"{"credentials":[{"principal":"ops","secret":"a:b"},
@@ -253,6 +257,49 @@ mod tests {
         assert_eq!(authenticator(true).agent(None).await, Err(Unauthenticated));
         assert_eq!(authenticator(true).agent(Some(&valid)).await, svc);
         assert_eq!(Authenticator::default().agent(Some(&valid)).await, Ok(None));
+    }
+
+    fn rotated(names: &[&str], version: u64, secret: &str) -> RotatedSecrets {
+        let secret = RotatedSecret { version, digest: secret_digest(secret) };
+        RotatedSecrets(names.iter().map(|it| (Principal::new(*it), secret.clone())).collect())
+    }
+
+    #[tokio::test]
+    async fn a_rotated_secret_replaces_that_of_the_file_for_good() {
+        let file = FILE.replace("svc", "agent@a");
+        let required = AuthRequirements { readwrite: true, ..AuthRequirements::default() };
+        let strict = Authenticator::new(Credentials::parse(&file).unwrap(), required);
+        let principals = strict.principals();
+        let stream = |text: &str| {
+            let value = header(text).parse().unwrap();
+            let headers = http::HeaderMap::from_iter([(http::header::AUTHORIZATION, value)]);
+            principals.revocation(&headers).unwrap()
+        };
+        let (old, new) = (stream("ops:a:b"), stream("ops:new"));
+        assert!(old.is_pending());
+        principals.add_rotated(&rotated(&["ops", "agent@", "unlisted"], 2, "new"));
+        // Restored masters have an earlier rotation, or none.
+        principals.add_rotated(&rotated(&["ops"], 1, "earlier"));
+        principals.replace(&Arc::default());
+        assert!(!old.is_pending() && new.is_pending());
+        assert!(principals.revocation_of(&Principal::new("ops")).is_pending());
+        for text in ["ops:new", "ops:a:b", "ops:earlier", "unlisted:new", "agent@a:", "agent@a:new"]
+        {
+            let http = strict.http(Realm::Readwrite, Some(&header(text))).await;
+            let session = strict.agent(Some(&header(text))).await;
+            assert_eq!([http.is_ok(), session.is_ok()], [text == "ops:new"; 2], "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_for_a_new_host_has_no_retired_secret() {
+        let rotated = rotated(&["ops"], 1, "new");
+        let text = Credentials::without_retired(FILE.to_owned(), &rotated);
+        let host = Authenticator::new(Credentials::parse(&text).unwrap(), Default::default());
+        let accepts = async |text| host.agent(Some(&header(text))).await.is_ok();
+        assert!(!accepts("ops:a:b").await && accepts("svc:").await);
+        host.principals().add_rotated(&rotated);
+        assert!(accepts("ops:new").await);
     }
 
     #[test]

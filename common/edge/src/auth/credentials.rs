@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use agent_protocol::rotated::{Fingerprint, RotatedSecrets};
 use argon2::PasswordHash;
 use resources::types::id::Principal;
 use serde::Deserialize;
@@ -16,6 +17,10 @@ use super::cram_md5::Key;
 
 /// Prefix of a PHC hash. A plain secret must not start with it.
 const HASH_PREFIX: &str = "$argon2";
+
+/// A well-formed hash whose output is all zeros, so that no known secret matches it.
+const UNUSABLE_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$\
+                             AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// The known principals and their stored secrets.
 #[derive(Clone, Default)]
@@ -110,6 +115,36 @@ impl Credentials {
     /// Returns the principals, by name.
     pub fn names(&self) -> impl Iterator<Item = &Principal> {
         self.0.keys()
+    }
+
+    /// Returns the mark by which hosts compare a principal's entry.
+    #[must_use]
+    pub fn fingerprint(&self, principal: &Principal) -> Option<Fingerprint> {
+        let start = |digest: &Digest| u16::from_be_bytes([digest[0], digest[1]]);
+        Some(match self.0.get(principal)? {
+            Secret::Digest(digest, _) => Fingerprint::Plain(start(digest)),
+            Secret::Hash(hash) => Fingerprint::Hashed(start(&digest(hash))),
+        })
+    }
+
+    /// Makes the retired secrets in the text of a file unusable. The entries stay, because a
+    /// process accepts a rotated secret only for a principal that its file has.
+    #[must_use]
+    pub fn without_retired(text: String, rotated: &RotatedSecrets) -> String {
+        let Ok(mut file) = serde_json::from_str::<serde_json::Value>(&text) else { return text };
+        let entries = match file.get_mut("credentials") {
+            _ if rotated.is_empty() => return text,
+            Some(serde_json::Value::Array(list)) => list.as_mut_slice(),
+            Some(single) => std::slice::from_mut(single),
+            None => return text,
+        };
+        for entry in entries {
+            let name = entry["principal"].as_str().map(Principal::new);
+            if name.is_some_and(|it| rotated.retiring(&it).is_some()) {
+                entry["secret"] = UNUSABLE_HASH.into();
+            }
+        }
+        format!("{file:#}\n")
     }
 
     /// Returns a principal's CRAM-MD5 key, which cannot be derived from an Argon2 hash.

@@ -1,5 +1,5 @@
-//! A process' copy of the principals that are created at run time, and the end of their open
-//! requests at a revocation.
+//! A process' copy of the principals that are created at run time and of the rotated secrets, and
+//! the end of open requests at a revocation.
 
 use std::io;
 use std::pin::Pin;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use agent_protocol::account::{Account, Accounts, FileSecret, Rights};
+use agent_protocol::rotated::{AGENT_PREFIX, RotatedSecrets};
 use arc_swap::ArcSwapOption;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::response::Response;
@@ -54,9 +55,23 @@ impl Principals {
         Arc::clone(&self.accounts.borrow())
     }
 
-    /// Replaces the accounts.
+    /// Replaces the accounts. A rotated secret gives way only to a later one.
     pub fn replace(&self, accounts: &Arc<Accounts>) {
-        self.accounts.send_replace(Arc::clone(accounts));
+        self.accounts.send_modify(|own| {
+            let old = std::mem::replace(own, Arc::clone(accounts));
+            take_later(own, &old.rotated);
+        });
+    }
+
+    /// Takes the rotated secrets that are later than the current ones.
+    pub fn add_rotated(&self, rotated: &RotatedSecrets) {
+        self.accounts.send_if_modified(|own| take_later(own, rotated));
+    }
+
+    /// Returns whether a role is that of a team.
+    #[must_use]
+    pub fn is_team_role(&self, role: &Role) -> bool {
+        self.accounts.borrow().team_roles().contains(role)
     }
 
     /// Replaces the masters' rules by a result of [`Acls::run_rules`], or by none if it is empty.
@@ -104,14 +119,36 @@ impl Principals {
     /// Returns whether a principal's entry in the credentials file no longer counts.
     #[must_use]
     pub fn is_revoked_in_file(&self, name: &Principal) -> bool {
-        self.read(name, |_, account| account.file_secret) == Some(Some(FileSecret::Revoked))
+        self.is_rotated(name)
+            || self.read(name, |_, account| account.file_secret) == Some(Some(FileSecret::Revoked))
+    }
+
+    /// Returns whether a rotation has retired a principal's secret in the credentials file.
+    #[must_use]
+    pub fn is_rotated(&self, name: &Principal) -> bool {
+        self.accounts.borrow().rotated.retiring(name).is_some() && self.file.contains(name)
+    }
+
+    /// Returns the digest of a principal's secret, if the cluster keeps that secret.
+    fn stored_digest(&self, name: &Principal) -> Option<String> {
+        self.read(name, |_, account| account.digest.clone()).unwrap_or_else(|| {
+            // Agents get no new secret, because they are identified by their certificates.
+            let has_one = self.file.contains(name) && !name.as_str().starts_with(AGENT_PREFIX);
+            self.accounts
+                .borrow()
+                .rotated
+                .0
+                .get(name)
+                .filter(|_| has_one)
+                .map(|it| it.digest.clone())
+        })
     }
 
     /// Returns the revocation of a principal's current secret, also of one in the file.
     #[must_use]
     pub fn revocation_of(&self, name: &Principal) -> Revocation {
-        let stored = self.read(name, |_, account| account.digest.clone()).flatten();
-        let presented = stored.and_then(|it| hex::decode(it).ok()?.try_into().ok());
+        let presented =
+            self.stored_digest(name).and_then(|it| hex::decode(it).ok()?.try_into().ok());
         Revocation { principals: self.clone(), name: name.clone(), presented }
     }
 
@@ -128,8 +165,8 @@ impl Principals {
     }
 
     pub(super) fn accepts(&self, name: &Principal, presented: &[u8; 32]) -> bool {
-        let matches = |it: &String| it.as_bytes().ct_eq(hex::encode(presented).as_bytes()).into();
-        self.read(name, |_, account| account.digest.as_ref().is_some_and(matches)) == Some(true)
+        let matches = |it: String| it.as_bytes().ct_eq(hex::encode(presented).as_bytes()).into();
+        self.stored_digest(name).is_some_and(matches)
     }
 
     /// Returns whether an `Authorization` header has a secret that was rotated or deleted.
@@ -139,15 +176,24 @@ impl Principals {
         presented.is_some_and(|it| self.accounts.borrow().revoked.contains(&it))
     }
 
-    /// Returns the revocation of a request's credential, if that names an account.
+    /// Returns the revocation of a request's credential, if that names a known principal.
     #[must_use]
     pub fn revocation(&self, headers: &HeaderMap) -> Option<Revocation> {
-        let header = headers.get(AUTHORIZATION).filter(|_| !self.is_empty())?;
-        let (name, secret) = parse_basic(header.to_str().ok()?)?;
+        let (name, secret) = parse_basic(headers.get(AUTHORIZATION)?.to_str().ok()?)?;
         let name = Principal::new(name);
-        self.read(&name, |_, _| ())?;
-        Some(Revocation { principals: self.clone(), name, presented: Some(digest(&secret)) })
+        let is_known = self.file.contains(&name) || self.read(&name, |_, _| ()).is_some();
+        let presented = Some(digest(&secret));
+        is_known.then(|| Revocation { principals: self.clone(), name, presented })
     }
+}
+
+/// Returns whether any secret was later. Otherwise the accounts stay shared.
+fn take_later(accounts: &mut Arc<Accounts>, rotated: &RotatedSecrets) -> bool {
+    let is_later = rotated.later_than(&accounts.rotated).next().is_some();
+    if is_later {
+        Arc::make_mut(accounts).rotated.merge(rotated);
+    }
+    is_later
 }
 
 /// The moment at which a credential stops being valid.
@@ -164,10 +210,8 @@ impl Revocation {
     #[must_use]
     pub fn is_pending(&self) -> bool {
         let Self { principals, name, presented } = self;
-        match presented {
-            Some(presented) => principals.accepts(name, presented),
-            None => principals.file.contains(name) && !principals.is_revoked_in_file(name),
-        }
+        presented.is_some_and(|it| principals.accepts(name, &it))
+            || principals.file.contains(name) && !principals.is_revoked_in_file(name)
     }
 
     /// Waits until the credential is invalid.

@@ -1,6 +1,9 @@
 //! The user of a task, written as in Docker: `user[:group]`, each a name or a number. Masters and
 //! agents share this parser, so that they agree on which users are root.
 
+/// The user as which the packages run a master. It owns the keys and the Raft log.
+pub const MASTER_USER: &str = "holdfast";
+
 /// A user or a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Id<'a> {
@@ -43,6 +46,12 @@ impl<'a> UserSpec<'a> {
     #[must_use]
     pub fn is_root(self) -> bool {
         matches!(self.user, Id::Name("root") | Id::Number(0))
+    }
+
+    /// Returns whether it names the masters' user or group. Only an agent can find their ids.
+    #[must_use]
+    pub fn is_of_masters(self) -> bool {
+        [Some(self.user), self.group].contains(&Some(Id::Name(MASTER_USER)))
     }
 }
 

@@ -81,6 +81,12 @@ impl Leaf {
         now < self.valid_from || now + self.lifetime * 2 / 3 >= self.expires_at
     }
 
+    /// Returns the time of its issue.
+    #[must_use]
+    pub fn issued_at(&self) -> SystemTime {
+        self.valid_from + BACKDATING
+    }
+
     /// Returns whether half of the lifetime has passed, which means that renewals fail.
     pub(crate) fn is_overdue(&self, now: SystemTime) -> bool {
         now + self.lifetime / 2 >= self.expires_at

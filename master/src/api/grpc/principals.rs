@@ -109,13 +109,17 @@ impl PrincipalService for PrincipalGrpcService {
         &self,
         request: Request<PrincipalsRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (metadata, _, PrincipalsRequest { version, run_rules, settings }) =
+        let (metadata, _, PrincipalsRequest { version, run_rules, settings, secrets }) =
             request.into_parts();
         let (tokens, headers) = (Arc::clone(&self.tokens), metadata.into_headers());
         let agent_id = calling_agent(&tokens, &headers)?;
         let applied = Arc::new(serde_json::from_str(&settings).ok());
         self.app.settings.agents.lock().insert(agent_id.clone(), Arc::clone(&applied));
         let (accounts, acls) = (self.app.handle.accounts(), self.app.handle.acls());
+        // An agent that got this version while it ran an earlier release has dropped the secrets.
+        let accepted = self.app.host_secrets.record(&agent_id, &secrets);
+        let is_behind = accepted.behind(&accounts.borrow().rotated).next().is_some();
+        let version = if is_behind { 0 } else { version };
         let start = Follower {
             app: Arc::clone(&self.app),
             accounts,

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+pub use agent_protocol::rotated::AGENT_PREFIX;
 use resources::types::id::{MasterId, Principal};
 use resources::types::time::Timestamp;
 
@@ -12,8 +13,6 @@ pub use crate::values::{
     RotationPhase, RotationStep, Token, TokenCommand, TokenKind, TokenRefusal, TokenUse,
 };
 
-/// The start of the principals that `init` and `join` give to agents.
-pub const AGENT_PREFIX: &str = "agent@";
 const UNUSED_MAX: usize = 10_000;
 /// How long an expired token is kept, so that its refusal can name the cause.
 const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use agent_protocol::account::{ACCOUNTS_MAX, Account, Accounts, FileSecret, Rights};
+use agent_protocol::rotated::RotatedSecret;
 use resources::types::id::Principal;
 use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
@@ -62,7 +63,16 @@ impl State {
 
     fn principal_refusal(&self, update: &PrincipalUpdate) -> Option<PrincipalRefusal> {
         let (PrincipalUpdate { name, action, .. }, accounts) = (update, &self.cluster.accounts);
+        let rotated = &accounts.rotated;
         match (action, accounts.get(name)) {
+            (PrincipalAction::Reinstate(secret), _) => {
+                (secret.version <= rotated.version(name)).then_some(PrincipalRefusal::UsedSecret)
+            }
+            (PrincipalAction::RotateInFile(_), _)
+                if rotated.0.len() >= ACCOUNTS_MAX && !rotated.0.contains_key(name) =>
+            {
+                Some(PrincipalRefusal::TooMany(ACCOUNTS_MAX))
+            }
             (PrincipalAction::Redefine(rights), _) if self.is_adopted_by(update) => {
                 self.transfer_refusal(name, None).or_else(|| self.roles_refusal(name, rights))
             }
@@ -79,8 +89,10 @@ impl State {
                 Some(PrincipalRefusal::TooMany(ACCOUNTS_MAX))
             }
             (PrincipalAction::Create(_, digest), None)
-            | (PrincipalAction::Rotate(digest), Some(_)) => {
+            | (PrincipalAction::Rotate(digest), Some(_))
+            | (PrincipalAction::RotateInFile(digest), _) => {
                 let current = accounts.current().filter_map(|(_, it)| it.digest.as_ref());
+                let current = current.chain(rotated.0.values().map(|it| &it.digest));
                 let is_used = current.chain(&accounts.revoked).any(|it| it == digest);
                 is_used.then_some(PrincipalRefusal::UsedSecret)
             }
@@ -144,14 +156,38 @@ impl State {
     }
 
     pub(super) fn set_principal(&mut self, now: Moment, update: &PrincipalUpdate) -> Vec<Effect> {
+        let name = &update.name;
+        match &update.action {
+            PrincipalAction::RotateInFile(digest) => {
+                let next = self.cluster.accounts.rotated.version(name).saturating_add(1);
+                let version = now.wall.as_nanos().max(next);
+                self.set_rotated(now, name, RotatedSecret { version, digest: digest.clone() });
+            }
+            PrincipalAction::Reinstate(secret) => self.set_rotated(now, name, secret.clone()),
+            PrincipalAction::Redefine(rights) if !self.is_adopted_by(update) => {
+                if let Some(account) = self.change_accounts(now).by_name.get_mut(name) {
+                    account.rights = rights.clone();
+                }
+            }
+            PrincipalAction::Create(..)
+            | PrincipalAction::Rotate(_)
+            | PrincipalAction::Revoke(_)
+            | PrincipalAction::Delete { .. }
+            | PrincipalAction::Redefine(_) => return self.replace_account(now, update),
+        }
+        Vec::new()
+    }
+
+    fn set_rotated(&mut self, now: Moment, name: &Principal, secret: RotatedSecret) {
+        let accounts = self.change_accounts(now);
+        if let Some(old) = accounts.rotated.0.insert(name.clone(), secret) {
+            accounts.revoke(&old.digest);
+        }
+    }
+
+    fn replace_account(&mut self, now: Moment, update: &PrincipalUpdate) -> Vec<Effect> {
         let PrincipalUpdate { name, action, more_roles, driver_secret, .. } = update;
         let is_adopted = self.is_adopted_by(update);
-        if let (PrincipalAction::Redefine(rights), false) = (action, is_adopted) {
-            if let Some(account) = self.change_accounts(now).by_name.get_mut(name) {
-                account.rights = rights.clone();
-            }
-            return Vec::new();
-        }
         self.cluster.driver_secrets.remove_mut(&driver_secret_id(name));
         if let Some(secret) = driver_secret {
             self.cluster.driver_secrets.insert_mut(driver_secret_id(name), secret.clone());
@@ -181,7 +217,9 @@ impl State {
                 ((rights.clone(), more_roles.clone()), Some(digest.clone()))
             }
             PrincipalAction::Rotate(digest) => (kept, Some(digest.clone())),
-            PrincipalAction::Revoke(_) => (kept, None),
+            PrincipalAction::Revoke(_)
+            | PrincipalAction::RotateInFile(_)
+            | PrincipalAction::Reinstate(_) => (kept, None),
             PrincipalAction::Redefine(rights) => ((rights.clone(), [].into()), None),
             PrincipalAction::Delete { .. } => ((Rights::Deleted, [].into()), None),
         };

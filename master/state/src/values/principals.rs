@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use agent_protocol::account::Rights;
+use agent_protocol::rotated::RotatedSecret;
 use resources::types::id::Principal;
 use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
@@ -55,6 +56,10 @@ impl PrincipalUpdate {
             )
     }
 
+    pub(crate) const fn is_for_files(&self) -> bool {
+        matches!(self.action, PrincipalAction::RotateInFile(_) | PrincipalAction::Reinstate(_))
+    }
+
     pub(crate) const fn is_for_healing(&self) -> bool {
         matches!(self.action, PrincipalAction::Create(Rights::Healer, _))
     }
@@ -84,6 +89,10 @@ pub enum PrincipalAction {
     },
     /// Replace the rights of a framework, which keeps its secret.
     Redefine(Rights),
+    /// Replace the secret of a principal in the credentials files. It gets no account.
+    RotateInFile(String),
+    /// Store such a secret again, because a restore has lost its rotation.
+    Reinstate(RotatedSecret),
 }
 
 impl fmt::Display for PrincipalUpdate {
@@ -95,7 +104,10 @@ impl fmt::Display for PrincipalUpdate {
                 self.more_roles.iter().try_for_each(|role| write!(f, ", and for role {role}"))
             }
             PrincipalAction::Redefine(rights) => write!(f, "update-principal {name} {rights}"),
-            PrincipalAction::Rotate(_) => write!(f, "rotate-principal {name}"),
+            PrincipalAction::Rotate(_) | PrincipalAction::RotateInFile(_) => {
+                write!(f, "rotate-principal {name}")
+            }
+            PrincipalAction::Reinstate(_) => write!(f, "reinstate-secret {name}"),
             PrincipalAction::Revoke(_) => write!(f, "revoke-principal {name}"),
             PrincipalAction::Delete { new_owner, .. } => {
                 write!(f, "delete-principal {name}")?;
@@ -154,7 +166,10 @@ impl PrincipalRefusal {
             Self::Unknown | Self::TooMany(_) | Self::NoFramework => "See `holdfast principal list`",
             Self::RoleInUse(_) => "First take the role from the framework, or tear that down",
             Self::Exists => "Give it a new secret with `holdfast principal rotate`",
-            Self::InFile => "Edit the file of --credentials, and restart the masters",
+            Self::InFile => {
+                "Edit the file of --credentials on each master, and that of --http-credentials on \
+                 each agent, and restart them"
+            }
             Self::UsedSecret => "Generate another secret",
             Self::LastAdmin => "First add one with `holdfast principal create NAME --admin`",
             Self::OwnsServices(_) | Self::UnfitOwner(_) => {

@@ -303,7 +303,12 @@ fn write_access(
     agents: &[Credential],
 ) -> Result<(), Failure> {
     let others = inventory.processes().filter(|(other, _)| *other == kind);
-    let sources: Vec<String> = others.map(|(_, host)| kind.folder(host)).collect();
+    let mut sources: Vec<String> = others.map(|(_, host)| kind.folder(host)).collect();
+    if kind == Kind::Agent {
+        // `doctor` can compare two hashes of a secret only if one is a copy of the other.
+        let masters = inventory.masters.keys();
+        sources.extend(masters.map(|it| format!("{}/issuer", Kind::Master.folder(it))));
+    }
     copy_access(dir, kind, &kind.folder(host), &sources)?;
     let file = format!("{}/credentials.json", kind.folder(host));
     if kind == Kind::Master {

@@ -26,6 +26,7 @@ use crate::exec::isolation::rlimits::Rlimit;
 use crate::exec::program::Program;
 use crate::exec::protocol::{ContainerPlan, GroupPlan, Job, ProcessPlan, TASKS, TaskPlan};
 use crate::exec::run_dir::run_directory;
+use crate::exec::system::master_files;
 use crate::exec::{fetch, image, script};
 
 /// Mesos' default grace period for a task without a kill policy.
@@ -288,6 +289,11 @@ impl Planner<'_> {
             directory: directory.to_owned(),
             user: (!user.is_empty()).then_some(user),
             foreign_users: context.principals.foreign_users(self.role),
+            master_dirs: master_files::directories(
+                &context.principals,
+                self.role,
+                &context.work_dir,
+            ),
             volumes: layout.volumes,
             files: files.collect::<Result<_, _>>()?,
             mounts: layout.mounts,

@@ -90,8 +90,10 @@ pub(super) fn allow(
             || action == Action::RunTask && object.is_some_and(|it| users.contains(it));
     }
     let Some(own) = account.roles().find(is_own) else { return account.rights == Rights::Admin };
-    let may_run_as =
-        |user| UserSpec::parse(user).is_ok_and(|it| !it.is_root()) && teams.allows_user(own, user);
+    let may_run_as = |user| {
+        UserSpec::parse(user).is_ok_and(|it| !it.is_root() && !it.is_of_masters())
+            && teams.allows_user(own, user)
+    };
     let is_write =
         WRITE.contains(&action) || RUN_AS.contains(&action) && object.is_some_and(may_run_as);
     READ.contains(&action) || is_write && account.manages(own)
@@ -161,6 +163,8 @@ mod tests {
                 (Action::RunTask, "nobody", "ads", "admin team"),
                 (Action::RunTask, "00:7", "ads", "admin"),
                 (Action::RunTask, "", "ads", "admin"),
+                (Action::RunTask, "holdfast", "ads", "admin"),
+                (Action::LaunchSessionAsUser, "nobody:holdfast", "ads", "admin"),
                 (Action::AccessSandbox, "root", "ads", "admin team reader"),
                 (Action::AccessSandbox, "nobody", "shop", "admin"),
                 (Action::AccessSandbox, "nobody", "", "admin"),

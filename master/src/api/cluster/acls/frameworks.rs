@@ -81,7 +81,7 @@ pub(crate) async fn set(
     set_secret(app, request, update).await
 }
 
-fn not_adopted(name: &Principal) -> ApiError {
+pub(super) fn not_adopted(name: &Principal) -> ApiError {
     ApiError::bad_request(format!(
         "Principal '{name}' is from `holdfast init framework`; first state all its rights with \
          `holdfast principal update {name} --role ROLE,... --user USER,...`"

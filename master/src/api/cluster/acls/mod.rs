@@ -1,10 +1,12 @@
 //! Runtime access control lists. `GET /api/v1/acls` returns the active ACLs, `PUT` replaces them on
 //! every master, and `GET /api/v1/acls/may` checks one permission.
 //! `principals.rs` manages the principals that are created at run time, and `teams.rs` the records
-//! of their roles. `frameworks.rs` manages the principals of frameworks.
+//! of their roles. `frameworks.rs` manages the principals of frameworks. `retired.rs` finds the
+//! hosts that still accept a retired secret or authority.
 
 pub(crate) mod frameworks;
 pub(crate) mod principals;
+pub(crate) mod retired;
 pub(crate) mod teams;
 
 use axum::response::Response;

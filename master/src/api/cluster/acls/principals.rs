@@ -4,15 +4,18 @@
 use std::collections::BTreeSet;
 
 use agent_protocol::account::{Account, FileSecret, Rights, check_name};
+use agent_protocol::rotated::AGENT_PREFIX;
 use axum::response::Response;
 use resources::types::id::Principal;
 use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use schema::{
     CreatePrincipal, DRILL_ROLE, FrameworkRights, PrincipalAccess, PrincipalState, PrincipalStatus,
     RotatePrincipal, build,
 };
 use serde::de::DeserializeOwned;
 
+use super::retired;
 use crate::advice::faults;
 use crate::api::app::App;
 use crate::api::render::{respond, unversioned};
@@ -33,6 +36,8 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
     authorize(app, request)?;
     let accounts = view.state.accounts();
     let status = |name: &Principal, account: Option<&Account>| {
+        let rotated_at =
+            accounts.rotated.retiring(name).map(|it| Timestamp::from_nanos(it.version));
         build!(PrincipalStatus {
             name: name.to_string(),
             access: match account.map(|it| &it.rights) {
@@ -45,12 +50,13 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
                 .filter(|it| it.rights.role().is_some())
                 .map(|it| Vec::from_iter(it.roles().map(Role::as_str)).join(",")),
             state: match account {
-                None => PrincipalState::File,
+                None if rotated_at.is_none() => PrincipalState::File,
+                None if name.as_str().starts_with(AGENT_PREFIX) => PrincipalState::Revoked,
                 Some(it) if it.digest.is_none() && !has_file_secret(it) => PrincipalState::Revoked,
                 Some(it) if accounts.is_suspended(it) => PrincipalState::Suspended,
-                Some(_) => PrincipalState::Active,
+                None | Some(_) => PrincipalState::Active,
             },
-            updated_at: account.map(|it| unversioned::seconds(it.updated_at)),
+            updated_at: account.map(|it| it.updated_at).or(rotated_at).map(unversioned::seconds),
             services: view.state.services_of(name).map(|it| it.name().to_owned()).collect(),
             drill: account.is_some_and(|it| matches!(it.rights, Rights::Drill(_))),
             heal: account.is_some_and(|it| it.rights == Rights::Healer),
@@ -123,8 +129,49 @@ pub(crate) async fn rotate(
 ) -> Result<Response, ApiError> {
     authorize(app, request)?;
     let RotatePrincipal { secret_sha256 } = body(request).await?;
-    let action = PrincipalAction::Rotate(digest(&secret_sha256)?);
-    set_secret(app, request, PrincipalUpdate::new(Principal::new(name), action)).await
+    let (name, digest) = (Principal::new(name), digest(&secret_sha256)?);
+    let is_of_agents = name.as_str().starts_with(AGENT_PREFIX);
+    if is_from_init(app, &name) {
+        return Err(super::frameworks::not_adopted(&name));
+    }
+    // The files of any other cluster are the operator's, who expects an edit to take effect.
+    if !app.config.identities.is_self_managed || !is_of_agents && !is_in_file(app, &name) {
+        let update = PrincipalUpdate::new(name, PrincipalAction::Rotate(digest));
+        return set_secret(app, request, update).await;
+    }
+    if is_of_agents {
+        let view = app.view(request, Consistency::Linearizable).await?;
+        check_agents_are_certified(app, &view.state, &name)?;
+    }
+    let update = PrincipalUpdate::new(name.clone(), PrincipalAction::RotateInFile(digest));
+    let response = change(app, request, Rule::Principal(update.into())).await?;
+    if !request.flag("dry_run")? {
+        retired::note_rotation(app, name);
+    }
+    Ok(response)
+}
+
+/// Checks that no agent needs its secret, because the masters know the certificates of all.
+fn check_agents_are_certified(app: &App, state: &State, name: &Principal) -> Result<(), ApiError> {
+    if name.as_str() != AGENT_PREFIX {
+        return Err(ApiError::bad_request(
+            "An agent gets no new secret; retire those of all agents with `holdfast principal \
+             rotate --hosts`",
+        ));
+    }
+    let joined = state.tokens().filter(|it| it.is_joined());
+    let certified: BTreeSet<_> = joined.filter_map(|it| it.principal.as_ref()).collect();
+    let needs_secret = |it: &Principal| {
+        it.as_str().starts_with(AGENT_PREFIX) && file(app).contains(it) && !certified.contains(it)
+    };
+    match state.agents().find(|it| it.principal.as_ref().is_some_and(needs_secret)) {
+        Some(agent) => Err(ApiError::bad_request(format!(
+            "The agent on {} needs its secret, because the masters do not know its certificate; \
+             first let it join with `holdfast token create --agent {}`",
+            agent.info.hostname, agent.id
+        ))),
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn set_secret(
@@ -229,7 +276,7 @@ pub(super) fn is_from_init(app: &App, name: &Principal) -> bool {
         && !authorizer.may_replace(subject)
 }
 
-pub(super) fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
+pub(crate) fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
     let principal = request.principal.as_ref();
     let denied =
         || Forbidden::of(principal, "manage", "principals or teams; that needs 'manage_acls'");

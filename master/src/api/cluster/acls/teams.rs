@@ -93,6 +93,7 @@ fn check_users(users: &[String]) -> Result<(), String> {
             && user.chars().all(|it| it.is_ascii_alphanumeric() || "-_.@$".contains(it));
         let fault = match UserSpec::parse(user) {
             Ok(spec) if spec.is_root() => "is root, which no team may be",
+            Ok(spec) if spec.is_of_masters() => "owns the masters' keys, so no team may have it",
             // The masters could not tell that it is another team's user.
             Ok(UserSpec { user: Id::Number(_), .. }) => "is a uid; give its name on the agents",
             Ok(_) if is_plain => continue,
@@ -125,6 +126,7 @@ mod tests {
         for user in ["", "-5", "a:b", "a b", "a,b", "4294967295", "\u{feff}a"] {
             assert!(check(user).contains("not the name"), "{user}");
         }
+        assert!(check("holdfast").contains("the masters' keys"));
         assert!(["5", "05", "+5"].map(check).iter().all(|it| it.contains("is a uid")));
         assert_eq!(["games", "_apt", "ann@example.org"].map(check).concat(), "");
     }

@@ -70,7 +70,7 @@ impl Admission {
         if is_gone { Ok(()) } else { self.check_not_revoked(source, certified) }
     }
 
-    fn check_not_revoked(
+    pub(super) fn check_not_revoked(
         &self,
         source: &SourceAddr,
         certified: Option<&ClientCertified>,
@@ -92,7 +92,12 @@ impl Admission {
         header: Option<&str>,
     ) -> Result<Option<Principal>, Status> {
         let issued = certified.and_then(|it| it.issued.as_ref());
-        if let Some(issued) = issued.filter(|it| !it.is_from_init) {
+        // An agent from `init` also needs its secret, until a rotation has retired that.
+        let is_retired =
+            |name: &str| self.authenticator.principals().is_rotated(&Principal::new(name));
+        if let Some(issued) =
+            issued.filter(|it| !it.is_from_init || is_retired(&it.grant.principal))
+        {
             return match Box::pin(issuer::identify(&self.handle, &self.identities, issued)).await {
                 Ok(Some(token)) => Ok(token.principal),
                 Ok(None) => Err(Status::unavailable("this master does not lead")),

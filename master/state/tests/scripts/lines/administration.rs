@@ -8,6 +8,7 @@
 //! ```
 
 use agent_protocol::account::Rights;
+use agent_protocol::rotated::RotatedSecret;
 use master_state::cluster::principals::driver_secret_id;
 use master_state::services::secrets::SecretCommand;
 use master_state::values::{Encrypted, PrincipalAction, PrincipalUpdate, SharedFlags};
@@ -54,6 +55,11 @@ fn update(name: &str, words: &[&str]) -> Option<PrincipalUpdate> {
         ["create", roles, secret] => PrincipalAction::Create(rights(roles), secret.to_owned()),
         ["update" | "adopt", roles] => PrincipalAction::Redefine(rights(roles)),
         ["rotate", secret, ..] => PrincipalAction::Rotate(secret.to_owned()),
+        ["rotate-in-file", secret] => PrincipalAction::RotateInFile(secret.to_owned()),
+        ["reinstate", secret, version] => PrincipalAction::Reinstate(RotatedSecret {
+            version: version.parse().ok()?,
+            digest: secret.to_owned(),
+        }),
         ["delete", ..] => {
             PrincipalAction::Delete { new_owner: None, caller: None, has_file_admin: true }
         }
@@ -81,5 +87,7 @@ pub(crate) fn list_accounts(state: &State) -> Vec<String> {
             it.rights, it.digest, it.file_secret
         )
     });
-    lines.collect()
+    let rotated = state.accounts().rotated.0.iter();
+    let rotated = rotated.map(|(name, it)| format!("{name}: {} at {}", it.digest, it.version));
+    lines.chain(rotated).collect()
 }
