@@ -587,6 +587,7 @@ Field { number: 4, name: "digest", key: "\"digest\":", kind: FieldKind::Bytes, s
 Field { number: 5, name: "chunks", key: "\"chunks\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 6, name: "checksum", key: "\"checksum\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "length", key: "\"length\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 8, name: "saved_at", key: "\"saved_at\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
 MessageTable { name: "holdfast.raft.SnapshotOpening", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "vote", key: "\"vote\":", kind: FieldKind::Message(MessageIndex(117)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },

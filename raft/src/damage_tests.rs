@@ -65,6 +65,7 @@ fn head(chunks: &[Vec<u8>]) -> wire::SnapshotHead {
         chunks: chunks.len() as u64,
         length: chunks.concat().len() as u64,
         checksum: checksum(&sums).to_vec().into(),
+        saved_at: 0,
     }
 }
 

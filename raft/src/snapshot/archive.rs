@@ -12,6 +12,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message;
 use proto::holdfast::raft as wire;
 use resources::types::id::{LogIndex, MasterId, Term};
+use resources::types::time::Timestamp;
 use thiserror::Error;
 
 use crate::adapter::codec::DecodeError;
@@ -33,6 +34,7 @@ const MESSAGE_BYTES_MAX: u32 = 2 << 20;
 pub struct Archive {
     pub(crate) head: SnapshotHeader,
     pub(crate) chunks: Vec<Chunk>,
+    saved_at: Option<u64>,
 }
 
 /// Failure to read a backup.
@@ -85,6 +87,7 @@ impl Archive {
         let no_header = ArchiveError::Truncated { chunks: 0, expected: 0 };
         let head = message(&mut inner)?.ok_or(no_header)?;
         let head = wire::SnapshotHead::decode(head.as_slice()).map_err(DecodeError::from);
+        let saved_at = head.as_ref().ok().map(|it| it.saved_at).filter(|it| *it > 0);
         let head = head.and_then(SnapshotHeader::from_wire).map_err(undecodable)?;
         let (mut verifier, mut chunks) = (ChunkVerifier::default(), Vec::new());
         for found in 0..head.chunks {
@@ -106,7 +109,14 @@ impl Archive {
             let reason = "unexpected data after the checksum".to_owned();
             return Err(ArchiveError::Damaged { reason });
         }
-        Ok(Self { head, chunks })
+        Ok(Self { head, chunks, saved_at })
+    }
+
+    /// Returns the Unix time in seconds at which the backup was taken. Releases up to 0.6.0 did not
+    /// record it.
+    #[must_use]
+    pub const fn saved_at(&self) -> Option<u64> {
+        self.saved_at
     }
 
     /// Returns the index of the last entry that the backup covers.
@@ -151,7 +161,7 @@ impl Archive {
     /// Replaces the state and keeps the position, for a restore that modifies the state.
     #[must_use]
     pub fn with_state<M: Machine>(self, snapshot: &M::Snapshot) -> Self {
-        Self { head: self.head, chunks: M::chunks(snapshot).collect() }
+        Self { chunks: M::chunks(snapshot).collect(), ..self }
     }
 }
 
@@ -206,6 +216,7 @@ fn try_read_exact(from: &mut impl Read, bytes: &mut [u8]) -> Result<bool, Archiv
 /// An iterator over the parts of a backup. The snapshot is not replaced while it exists.
 pub struct Export {
     head: SnapshotHeader,
+    saved_at: u64,
     store: Arc<SnapshotStore>,
     next: Part,
     hash: Sha256,
@@ -221,6 +232,13 @@ enum Part {
 }
 
 impl Export {
+    /// Records the wall time of the backup in its header.
+    #[must_use]
+    pub const fn dated(mut self, now: Timestamp) -> Self {
+        self.saved_at = now.since(Timestamp::from_nanos(0)).as_secs();
+        self
+    }
+
     /// Returns the index of the last entry that the backup covers.
     #[must_use]
     pub fn index(&self) -> LogIndex {
@@ -242,7 +260,8 @@ impl Iterator for Export {
             Part::Done => return None,
             Part::Head => {
                 bytes.put_slice(MAGIC);
-                put(&mut bytes, &self.head.to_wire().encode_to_vec());
+                let head = wire::SnapshotHead { saved_at: self.saved_at, ..self.head.to_wire() };
+                put(&mut bytes, &head.encode_to_vec());
                 self.next = self.chunk_or_end(0);
             }
             Part::Chunk(number) => {
@@ -285,6 +304,6 @@ impl<M: Machine> Node<M> {
         let lease = store.lease();
         let head = store.head().ok_or(ProposeError::Stopped)?;
         let (next, hash) = (Part::Head, Sha256::default());
-        Ok(Export { head, store: store.clone(), next, hash, _lease: lease })
+        Ok(Export { head, saved_at: 0, store: store.clone(), next, hash, _lease: lease })
     }
 }

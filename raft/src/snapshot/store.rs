@@ -85,6 +85,7 @@ impl SnapshotHeader {
             chunks: self.chunks,
             checksum: self.checksum.to_vec().into(),
             length: self.length,
+            saved_at: 0,
         }
     }
 

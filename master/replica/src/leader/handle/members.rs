@@ -171,6 +171,6 @@ impl Handle {
     /// # Errors
     /// Fails if this master is shutting down.
     pub async fn export(&self) -> Result<raft::Export, ProposeError> {
-        self.node().export().await
+        Ok(self.node().export().await?.dated(self.shared.wall.now()))
     }
 }
