@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use master_leader::leader::types::stalls::Stall;
 use master_leader::state::State;
-use master_leader::state::agents::tokens::RotationPhase;
 use master_services::strays::stray_reservations;
 use resources::types::id::{AgentId, FrameworkId};
 use schema::{Diagnostics, FrameworkFault};
@@ -43,13 +42,12 @@ pub fn of_cluster(facts: &Facts<'_>, stalls: &[(FrameworkId, Stall)]) -> Diagnos
     report.shortfalls = shortfalls::all(&view.state, viewer);
     report.returned_agents = returns::all(facts);
     report.failed_resizes = faults::failed_resizes(view, viewer);
-    let phase = Some(view.state.rotation_step().phase).filter(|it| *it != RotationPhase::Finished);
-    report.ca_rotation = phase.filter(|_| !viewer.is_confined()).map(|it| it.name().to_owned());
     // A team would otherwise always be warned about the services of other teams.
     if viewer.is_confined() {
         report.services_hidden = 0;
     } else {
         report.healing = healing::report(view);
+        report.rivals = faults::rivals::all(view);
     }
     if facts.is_leader() {
         let adviser = Adviser::new(facts, view.state.services());

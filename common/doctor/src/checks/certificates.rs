@@ -23,7 +23,18 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
         let advice = manual("finish it with `holdfast ca rotate`, which names the awaited hosts");
         Finding::new(Severity::Warning, Kind::CaRotation, Subject::Masters, message, advice)
     }));
+    findings.extend(survey.diagnostics.retired_ca.map(retired_authorities));
     findings
+}
+
+fn retired_authorities(generation: u64) -> Finding {
+    let message = format!(
+        "the masters use the certificate authorities of generation {generation}, although the \
+         cluster had replaced them or begun to; a restore with old keys has this effect"
+    );
+    let advice =
+        manual("replace them with `holdfast ca rotate`, then run `holdfast snapshot keys`");
+    Finding::new(Severity::Warning, Kind::CaRotation, Subject::Masters, message, advice)
 }
 
 /// A renewed certificate is watched only in the second half of its lifetime, which may be much less
