@@ -106,6 +106,16 @@ impl Keyring {
             .map_or_else(Self::failed, |keys| Self { keys, error: None, remedies })
     }
 
+    /// Parses the text of a key file.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        parse(text).map(|keys| Self { keys, ..Self::default() })
+    }
+
+    /// Returns the id of each key, and its line for a key file.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (&String, String)> {
+        self.keys.iter().map(|key| (&key.id, line(&key.id, &key.bytes)))
+    }
+
     fn failed(error: String) -> Self {
         Self { error: Some(error), ..Self::default() }
     }
@@ -217,12 +227,15 @@ fn read_copy(copy: &Path) -> io::Result<KeyBytes> {
     Ok(keys.into_iter().map(|key| (key.id, key.bytes)).collect())
 }
 
+fn line(id: &str, bytes: &[u8; KEY_BYTES]) -> String {
+    format!("{} # {id}\n", hex::encode(bytes))
+}
+
 fn write_copy(copy: &Path, keys: &KeyBytes) -> io::Result<()> {
     if keys.is_empty() {
         return durable::remove_file(copy);
     }
-    let lines: Vec<_> =
-        keys.iter().map(|(id, bytes)| format!("{} # {id}\n", hex::encode(bytes))).collect();
+    let lines: Vec<_> = keys.iter().map(|(id, bytes)| line(id, bytes)).collect();
     // With a comment first, the text can be appended to a file that lacks its last line end.
     durable::write(copy, format!("# Keys that stored secrets need\n{}", lines.concat()), 0o600)
 }
@@ -289,7 +302,7 @@ mod tests {
     use super::*;
 
     fn keyring(text: &str) -> Keyring {
-        Keyring { keys: parse(text).unwrap(), ..Keyring::default() }
+        Keyring::parse(text).unwrap()
     }
 
     fn id(role: &str, name: &str) -> SecretId {

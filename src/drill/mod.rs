@@ -35,10 +35,12 @@ Usage: holdfast drill list
        holdfast drill live [--rounds N] [--report FILE] [--yes]
        holdfast drill results
        holdfast drill schedule <DURATION>|off
+       holdfast drill restore <BACKUP> [--keys FILE]
 
 Example: holdfast drill run all --minutes 20 --report drills.html
 
 `drill live` rehearses failovers on any cluster; see: holdfast drill live --help
+`drill restore` tests a backup of the masters; see: holdfast drill restore --help
 
 These drills run only with `drill run`: storm, partitions, kill-storm, leader-hunt,
 dropped-packets, lost-answers and large-state.
@@ -62,11 +64,11 @@ pub(crate) fn command() -> Command {
         .subcommands(Drill::ALL.into_iter().filter_map(single::command))
 }
 
-/// Returns whether `argv` is that of an operator command for live drills. Its connection flags may
+/// Returns whether `argv` is that of a drill among the operator commands. Their global flags may
 /// come first.
 pub(crate) fn is_live(argv: &[String]) -> bool {
     argv.iter()
-        .position(|it| ["live", "results", "schedule"].contains(&it.as_str()))
+        .position(|it| ["live", "results", "schedule", "restore"].contains(&it.as_str()))
         .is_some_and(|at| at == 0 || argv[0].starts_with('-'))
 }
 

@@ -2,17 +2,19 @@
 //! are all derived from `rotation.json`, so an interrupted change is completed at the next call.
 
 use std::io::ErrorKind;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use durable::Draft;
 use tls::Files;
 use tls::join::{Authorities, Holder, Leaf, SigningRequest, Subject, generate_key};
 
 use super::rotation::{Port, Rotation, Signer};
 use crate::state::agents::tokens::RotationStep;
 
-const ROTATION: &str = "rotation.json";
+/// The file in `--issuer-dir` with the latest step of a rotation.
+pub(crate) const ROTATION: &str = "rotation.json";
 /// The file in `--issuer-dir` that makes a cluster self-managed.
 pub(crate) const PEER_ISSUER: &str = "peer-issuer.pem";
 
@@ -63,8 +65,22 @@ impl Store {
         };
         let is_later = |it: &Rotation| stored.as_ref().is_none_or(|old| old.step < it.step);
         let Some(later) = offered.filter(is_later) else { return Ok(stored) };
-        write(&self.rotation, &serde_json::to_string(&later).map_err(|it| it.to_string())?)?;
+        self.record(&later)?;
         Ok(Some(later))
+    }
+
+    /// Brings a stopped master to a step that may be several rotations ahead.
+    pub(crate) fn adopt(&self, rotation: &Rotation, now: SystemTime) -> Result<(), String> {
+        self.maintain(Some(rotation), now)?;
+        // The first phase keeps the certificates, but these may be from an even earlier authority.
+        self.ports.iter().try_for_each(|it| it.renew(true, now).map(drop))?;
+        // This comes last, so that an interrupted restore still finds the host outdated.
+        self.record(rotation)
+    }
+
+    fn record(&self, rotation: &Rotation) -> Result<(), String> {
+        write(&self.rotation, &serde_json::to_string(rotation).map_err(|it| it.to_string())?)
+            .map(drop)
     }
 
     /// Reads the authorities from the files that the ports use, as the start of a rotation.
@@ -143,12 +159,22 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
 }
 
 /// Replaces a file unless it has this text, and returns whether it did.
-fn write(path: &Path, text: &str) -> Result<bool, String> {
+pub(crate) fn write(path: &Path, text: &str) -> Result<bool, String> {
     if read(path).is_ok_and(|old| old == text) {
         return Ok(false);
     }
-    let mode = path.metadata().map_or(0o600, |it| it.permissions().mode() & 0o777);
-    durable::write(path, text, mode).map_err(|error| format!("{}: {error}", path.display()))?;
+    let replace = || {
+        let old = path.metadata().ok();
+        let draft = Draft::create(path, old.as_ref().map_or(0o600, |it| it.mode() & 0o777))?;
+        // A restore runs as root, and the master's user must still be able to read the file.
+        let is_root = draft.file().metadata()?.uid() == 0;
+        let owner = old.or_else(|| path.parent()?.metadata().ok());
+        if let Some(owner) = owner.filter(|it| is_root && (it.uid(), it.gid()) != (0, 0)) {
+            fchown(draft.file(), Some(owner.uid()), Some(owner.gid()))?;
+        }
+        draft.commit_with(text)
+    };
+    replace().map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(true)
 }
 
@@ -210,6 +236,21 @@ mod tests {
         assert_eq!([(); 2].map(|()| store.maintain(None, later)), [Ok(true), Ok(false)]);
         let own = Leaf::from_pem(&loaded(&store)[0].1).unwrap();
         assert_eq!((own.names.join(" "), own.lifetime), ("fd00::1 api".to_owned(), MINUTE));
+    }
+
+    #[test]
+    fn a_master_that_missed_rotations_adopts_any_phase() {
+        let now = SystemTime::now();
+        let mut rotation = master(now).1.current(RotationStep::default()).unwrap();
+        for _ in 0..6 {
+            rotation = rotation.next(RotationStep::default(), now).unwrap();
+            let (_dir, store) = master(now);
+            store.adopt(&rotation, now).unwrap();
+            assert_eq!(store.accept(None).unwrap().unwrap().step, rotation.step);
+            for ((_, own), port) in loaded(&store).iter().zip(&rotation.ports) {
+                assert_eq!(Authorities::parse(&port.trusted).unwrap().verify(own, now), Ok(()));
+            }
+        }
     }
 
     #[test]

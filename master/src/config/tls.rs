@@ -90,13 +90,21 @@ impl TlsFlags {
             .map_or_else(|| beside.with_file_name("issuer"), |it| path(it).into())
     }
 
+    /// Returns the files of the public port, and of the Raft port.
+    fn ports(&self) -> [Files; 2] {
+        let public = files([&self.tls_cert, &self.tls_key, &self.tls_ca]);
+        [public, files([&self.peer_tls_cert, &self.peer_tls_key, &self.peer_tls_ca])]
+    }
+
+    /// Returns the files of the authorities, if the cluster is self-managed.
+    pub(crate) fn store(&self) -> Option<Store> {
+        let dir = self.issuer_dir();
+        Store::new(&dir, self.ports().each_ref()).filter(|_| dir.join(PEER_ISSUER).exists())
+    }
+
     /// Loads the certificates and keys.
     pub(super) fn identities(&self) -> Result<Identities, ConfigError> {
-        let public = files([&self.tls_cert, &self.tls_key, &self.tls_ca]);
-        let peer = files([&self.peer_tls_cert, &self.peer_tls_key, &self.peer_tls_ca]);
-        let issuer_dir = self.issuer_dir();
-        let store = Store::new(&issuer_dir, [&public, &peer]);
-        let store = store.filter(|_| issuer_dir.join(PEER_ISSUER).exists());
+        let ([public, peer], issuer_dir, store) = (self.ports(), self.issuer_dir(), self.store());
         if store.is_none() && public.cert.is_some() && !self.api_name.is_empty() {
             let (path, reason) = (self.api_name.join(","), "needs a self-managed cluster".into());
             return Err(ConfigError::File { flag: "api-name", path, reason });

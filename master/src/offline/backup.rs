@@ -5,16 +5,18 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
-use raft::{Archive, ArchiveError, RestoreTarget, StartError};
+use raft::{Archive, ArchiveError, DirectorySummary, RestoreTarget, StartError};
 use resources::types::id::{AgentId, ClusterId, Incarnation, LogIndex, MasterId, Seq, Term};
 use resources::types::time::Timestamp;
 use serde::Serialize;
 use thiserror::Error;
 
+use super::keys::{Comparison, Keys};
 use crate::config::Address;
 use crate::machine::Replica;
 use crate::state::State;
 use crate::state::codec::{self, SnapshotError};
+use crate::state::services::Lifecycle;
 
 /// The reason why a backup cannot be read or restored.
 #[derive(Debug, Error)]
@@ -65,6 +67,8 @@ pub struct Summary {
     pub term: Term,
     /// Wall time of the last election before the backup.
     pub elected_at: Option<Timestamp>,
+    /// The Unix time in seconds at which the backup was taken, if it was recorded.
+    pub saved_at: Option<u64>,
     /// Size of the state in bytes.
     pub bytes: u64,
     /// Peer addresses by master id.
@@ -77,6 +81,10 @@ pub struct Summary {
     pub tasks: usize,
     /// Number of unconfirmed operations.
     pub pending: usize,
+    /// Number of services, excluding deleted ones.
+    pub services: usize,
+    /// Number of secrets.
+    pub secrets: usize,
 }
 
 /// A summary of one agent in a backup.
@@ -124,19 +132,35 @@ impl Backup {
             index: self.archive.index(),
             term: self.archive.term(),
             elected_at: state.leader().map(|leader| leader.elected_at),
+            saved_at: self.archive.saved_at(),
             bytes: self.archive.bytes(),
             masters: members.map(|(id, address)| (id.0, address)).collect(),
             agents: agents(state),
             frameworks: state.frameworks().count(),
             tasks: state.frameworks().map(|framework| framework.tasks.len()).sum(),
             pending: state.agents().map(|agent| agent.pending.len()).sum(),
+            services: state.services().filter(|it| it.lifecycle != Lifecycle::Deleted).count(),
+            secrets: state.secrets().current().count(),
         }
     }
 
-    /// Returns how far the certificate authorities had been rotated.
+    /// Compares the backup with the `own` keys of the master that will serve it, after taking the
+    /// missing and newer ones from `offered`. Nothing is written.
+    ///
+    /// # Errors
+    /// Fails if the key file for secrets would have too many keys.
+    pub fn compare(&self, own: Keys, offered: &[Keys]) -> Result<Comparison, String> {
+        Comparison::new(self.replica.state(), self.archive.saved_at(), own, offered)
+    }
+
+    /// Returns the public address of the master with this Raft address, if the backup shows it.
     #[must_use]
-    pub fn rotation_step(&self) -> crate::state::agents::tokens::RotationStep {
-        self.replica.state().rotation_step()
+    pub fn public_address(&self, peer: &str) -> Option<String> {
+        let (state, members) = (self.replica.state(), self.archive.members());
+        let known = members.iter().filter_map(|(id, own)| {
+            Some((own.parse().ok()?, state.advertised_address(*id)?.parse().ok()?))
+        });
+        public_address(&peer.parse().ok()?, &known.collect::<Vec<_>>()).map(|it| it.to_string())
     }
 
     /// Creates the work directory for one master of the restored cluster. Directories restored from
@@ -158,11 +182,21 @@ impl Backup {
     }
 }
 
-/// Returns the cluster of a work directory, unless that is empty or damaged.
-pub async fn cluster_of(work_dir: &Path) -> Option<String> {
+/// Summarizes a work directory, unless that is empty or damaged.
+pub async fn summary_of(work_dir: &Path) -> Option<DirectorySummary> {
     let offline = raft::Offline::<Replica>::open(work_dir).await.ok()?;
-    let id = offline.summary().cluster_id;
-    offline.close().await.ok().and(id)
+    let summary = offline.summary();
+    offline.close().await.ok().map(|()| summary)
+}
+
+/// Only masters that have led are `known`, by their Raft and public addresses. Another master with
+/// the same Raft port is taken to have the same public port too.
+fn public_address(peer: &Address, known: &[(Address, Address)]) -> Option<Address> {
+    if let Some((_, public)) = known.iter().find(|(own, _)| own == peer) {
+        return Some(public.clone());
+    }
+    let alike = known.iter().find(|(own, public)| own.port == peer.port && own.host == public.host);
+    alike.map(|(_, public)| peer.with_port(public.port))
 }
 
 fn agents(state: &State) -> Vec<AgentSummary> {
@@ -174,4 +208,23 @@ fn agents(state: &State) -> Vec<AgentSummary> {
         volumes: agent.total.iter().filter(|resource| resource.volume_id().is_some()).count(),
     });
     agents.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_public_address_is_derived_only_from_the_same_layout() {
+        let parse = |text: &str| text.parse::<Address>().unwrap();
+        let known = [["a:6050", "a:5050"], ["b:7000", "front:443"]].map(|it| it.map(parse).into());
+        for (peer, expected) in [
+            ("b:7000", Some("front:443")),
+            ("c:6050", Some("c:5050")),
+            ("c:7000", None),
+            ("a:6051", None),
+        ] {
+            assert_eq!(public_address(&parse(peer), &known), expected.map(parse), "{peer}");
+        }
+    }
 }

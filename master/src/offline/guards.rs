@@ -39,6 +39,17 @@ pub fn is_listening(address: &str) -> bool {
     addresses.any(|it| TcpStream::connect_timeout(&it, CONNECT_TIMEOUT).is_ok())
 }
 
+/// Returns the first address that accepts connections. All are tried at once, because each one of a
+/// lost machine takes the whole timeout.
+#[must_use]
+pub fn first_listening(addresses: &[String]) -> Option<&String> {
+    std::thread::scope(|scope| {
+        let probes: Vec<_> = addresses.iter().map(|it| scope.spawn(|| is_listening(it))).collect();
+        let results = probes.into_iter().map(|it| it.join().unwrap_or(false));
+        addresses.iter().zip(results).find_map(|(it, is_open)| is_open.then_some(it))
+    })
+}
+
 /// Stores the Raft addresses of the former masters, for the first start.
 ///
 /// # Errors

@@ -79,7 +79,10 @@ fn finding(id: u64, fault: &FitnessFault, is_key_lost: bool) -> Option<Finding> 
     let steps = if fault.cause == Cause::SecretsKey && is_key_lost {
         let renew = "if the key is lost, give all masters one new key, and set each secret again \
                      with `holdfast secret set --force`";
-        let saved = manual("install a saved copy of --secrets-key, such as secrets.key.needed");
+        let saved = manual(
+            "add the key to --secrets-key from a saved copy, such as an earlier file of `holdfast \
+             snapshot keys`; see \"Keys\" in docs/backups/restoring.md",
+        );
         vec![saved, manual(renew).giving_up_data(true)]
     } else {
         vec![manual(advice(fault.cause))]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use resources::types::id::{AgentId, VolumeId};
-use schema::RestoreDecision;
+use schema::{ClaimAgents, RestoreDecision, SecretKeys};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -90,9 +90,20 @@ pub(crate) fn restore_status(
     app: &App,
     view: &crate::leader::View,
     request: &ApiRequest,
+    keys: &SecretKeys,
 ) -> Result<Response, ApiError> {
     admin::authorize_restore(app, request)?;
-    respond::json(request, &report(view))
+    let mut status = report(view);
+    let has_secrets = view.state.encrypted_values().next().is_some();
+    if let Some(error) = keys.error.as_ref().filter(|_| status.open && has_secrets) {
+        // Every other step could stop an instance that cannot start again without its secrets.
+        let text = format!(
+            "before anything else, give the master the key for its secrets (see \"Keys\" in \
+             docs/backups/restoring.md), because stopped instances cannot start: {error}"
+        );
+        status.steps = schema::Action::Manual.step(text).into();
+    }
+    respond::json(request, &status)
 }
 
 /// Handles `POST /api/v1/restore`, and returns the resulting status.
@@ -111,18 +122,42 @@ pub(crate) async fn decide_restore(
             RestoreCommand::Keep { agent_id: AgentId::parse(agent_id).map_err(invalid)?, volume }
         }
     };
+    execute(app, request, options, command).await
+}
+
+/// Handles `POST /api/v1/restore/claim`, and returns the resulting status.
+pub(crate) async fn claim_agents(
+    app: &App,
+    request: &mut ApiRequest,
+) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let _: ClaimAgents = negotiate::json_object(&request.bytes().await?)
+        .map_err(|error| ApiError::bad_request(format!("Expecting {{}}: {error}")))?;
+    let rivals = app.view(request, Consistency::Stale).await?.rivals;
+    let followed = rivals.iter().filter(|it| !it.agents.is_empty());
+    let rival = followed.map(|it| it.side.incarnation).max();
+    execute(app, request, options, RestoreCommand::Claim { rival }).await
+}
+
+async fn execute(
+    app: &App,
+    request: &mut ApiRequest,
+    options: Options,
+    command: RestoreCommand,
+) -> Result<Response, ApiError> {
     let kind = CommandKind::Restore(command.clone());
     request.set_command(&kind);
     admin::authorize_restore(app, request)?;
+    let keys = app.secret_keys().await;
     if options.run_mode == RunMode::DryRun {
         let mut view = app.view(request, Consistency::Linearizable).await?;
         let draft = view.state.try_restore(&command).map_err(|rejection| {
             ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
         })?;
         view.state = draft.snapshot().into();
-        return restore_status(app, &view, request);
+        return restore_status(app, &view, request, &keys);
     }
     admin::execute_cluster(app, request, options, kind).await?;
     // A stale read suffices: the leader applies every write before it responds.
-    restore_status(app, &app.view(request, Consistency::Stale).await?, request)
+    restore_status(app, &app.view(request, Consistency::Stale).await?, request, &keys)
 }

@@ -2,7 +2,9 @@
 //! it takes the connection flags of operator commands.
 //!
 //! - `results.rs`: the results and the schedule that the cluster keeps
+//! - `restore.rs`: `holdfast drill restore`, which needs no cluster
 
+mod restore;
 pub(super) mod results;
 
 use std::io::{self, IsTerminal as _, Write as _};
@@ -40,6 +42,9 @@ pub(crate) enum Command {
         #[arg(value_name = "DURATION", value_parser = results::schedule)]
         interval: DrillSchedule,
     },
+    /// Rehearse a restore of the masters in a private directory, without contacting any host
+    #[command(after_help = "Example: holdfast drill restore monday.snap --keys cluster.keys")]
+    Restore(restore::Rehearsal),
 }
 
 #[derive(Debug, Args)]
@@ -70,6 +75,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::Live(flags) => Box::pin(run_live(client, output, principal, flags)).await,
+        Command::Restore(flags) => Box::pin(restore::run(output, flags)).await,
         Command::Results(view) => Box::pin(results::list(client, output, &view)).await,
         Command::Schedule { interval } => {
             Box::pin(results::set_schedule(client, output, &interval)).await

@@ -3,8 +3,10 @@
 //!
 //! - `restore.rs`: restores one master
 //! - `choice.rs`: finds the backup to restore
+//! - `plan.rs`: the steps that a restore shares with its rehearsal
 
-mod choice;
+pub(super) mod choice;
+pub(super) mod plan;
 pub(super) mod restore;
 
 use std::io::Write as _;

@@ -1,25 +1,25 @@
-//! `holdfast snapshot restore`. Every check comes before the first change to the work directory,
-//! and nothing is deleted.
+//! `holdfast snapshot restore`. Every check comes before the first change to the host, and no data
+//! is deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use master::config::{Address, Flags};
-use master::offline::backup::{Backup, Summary, cluster_of};
+use master::config::Flags;
+use master::offline::backup::{Summary, summary_of};
 use master::offline::guards;
+use master::offline::keys::{Comparison, Keys};
 use raft::{StartError, WorkDir};
 use resources::types::id::MasterId;
-use schema::MasterFiles;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::plan::{Plan, Sources};
 use super::{choice, print_summary, refused};
 use crate::MASTER;
-use crate::cli::commands::init::join;
 use crate::cli::output::{Output, print, print_data};
 use crate::exit::Failure;
-use crate::progress::Progress;
+use crate::progress::{self, Progress};
 
 /// The steps after a restore or recovery of one master.
 pub(crate) const NEXT: &str = "
@@ -37,10 +37,11 @@ pub(crate) struct Restore {
     /// Config file of this host's master, which becomes the only member; old data is set aside
     #[arg(long, value_name = "FILE", conflicts_with_all = ["id", "peers", "work_dir"])]
     config: Option<PathBuf>,
-    /// On a new machine: write the config file and keys from this output of `snapshot keys`
-    #[arg(long, value_name = "FILE", requires_all = ["config", "host"], conflicts_with = "id")]
-    keys: Option<PathBuf>,
-    /// Name or IP address of the new machine
+    /// Take missing and newer keys from this output of `snapshot keys`, or from a key file for
+    /// secrets; can be repeated
+    #[arg(long, value_name = "FILE", requires = "config", conflicts_with = "id")]
+    keys: Vec<PathBuf>,
+    /// On a new machine: its name or IP address; the config file is then written from --keys
     #[arg(long, requires = "keys", conflicts_with = "id", value_parser = host)]
     host: Option<String>,
     /// Restore this cluster, even if the host has been in another
@@ -104,130 +105,179 @@ pub(crate) fn fix_owner(work_dir: &Path, config: Option<&Path>) -> Result<(), Fa
 
 pub(super) async fn run(output: Output, flags: Restore) -> Result<(), Failure> {
     let progress = Progress::start(format!("verifying {}", flags.file.display()));
+    let sources = Sources::read(&flags.file, &flags.keys, flags.cluster.as_deref())?;
     let Some(config) = &flags.config else {
         let peers = distinct(flags.peers.clone())?;
         let (id, work_dir) = flags.id.zip(flags.work_dir.clone()).expect("clap requires both");
-        let (file, backup) = flags.find(&[], |_| true)?;
-        let summary = backup.summary();
+        let Plan { file, backup, summary, .. } = sources.find(|_| true)?;
         backup.restore(MasterId(id), peers, work_dir.clone()).await.map_err(refused)?;
         fix_owner(&work_dir, None)?;
         drop(progress);
         let next = "start the masters, then see what waits for you: holdfast restore status\n";
-        return report(output, &summary, [&file, &work_dir], None, next);
+        let (aside, taken, warnings) = Default::default();
+        return Outcome { file, summary, work_dir, aside, taken, warnings }.print(output, next);
     };
-    let installed = match flags.keys.as_deref().zip(flags.host.as_deref()) {
-        Some((keys, host)) => Some(flags.install(config, keys, host)?),
-        None => None,
+    let old = match read_config(config) {
+        Ok(own) => Some(OldMaster::inspect(own).await?),
+        // A new machine needs no config file.
+        Err(_) if flags.host.is_some() => None,
+        Err(failure) => return Err(failure),
     };
-    let own = read_config(config)?;
-    let (address, others) = own.peer_addresses().map_err(refused)?;
-    let (address, dir) = (address.to_string(), WorkDir(&own.work_dir));
-    dir.has_data().map_err(|error| match error {
-        StartError::InUse { .. } => {
-            Failure::Refused(format!("master {} is running ({error}); stop it first", own.id))
-        }
-        other => refused(other),
-    })?;
-    let mut known = guards::clusters(&own.tls.issuer_dir());
-    known.extend(cluster_of(dir.0).await);
-    let is_member = |it: &Summary| it.masters.get(&own.id) == Some(&address);
-    let (file, backup) = installed.map_or_else(|| flags.find(&known, is_member), Ok)?;
-    let summary = backup.summary();
-    let mut former: Vec<_> = others.iter().map(ToString::to_string).collect();
-    former.extend(summary.masters.values().cloned());
-    former.retain(|it| *it != address && !flags.ignore_members);
-    former.sort();
-    former.dedup();
-    if let Some(peer) = former.iter().find(|it| guards::is_listening(it)) {
-        return Err(Failure::Refused(format!(
-            "a master answers at {peer}: if it is restored already, add this host with `holdfast \
-             join`; otherwise stop it (use --ignore-members if that is another process)"
-        )));
-    }
-    progress.set_text(|| format!("writing {}", dir.0.display()));
-    let (id, aside) = (MasterId(own.id), dir.set_aside().map_err(refused)?);
-    backup.restore(id, [(id, address)].into(), dir.0.to_owned()).await.map_err(refused)?;
-    guards::record_left_behind(dir.0, &former).map_err(refused)?;
-    fix_owner(dir.0, Some(config))?;
+    let (plan, kept) = make_plan(&sources, flags.host.as_deref(), old.as_ref())?;
+    let (taken, warnings) = plan.comparison.as_ref().map(findings).unwrap_or_default();
+    progress::suspend(|| warnings.iter().for_each(|it| anstream::eprintln!("warning: {it}")));
+    let mut former = if flags.ignore_members { Vec::new() } else { check_stopped(&plan, kept)? };
+
+    progress.set_text(|| "writing the master's files".to_owned());
+    let (file, summary) = (plan.file.clone(), plan.summary.clone());
+    let (own, aside) = plan.execute(config, read_config).await?;
+    let address = own.peer_addresses().map_err(refused)?.0.to_string();
+    former.retain(|it| *it != address);
+    guards::record_left_behind(&own.work_dir, &former).map_err(refused)?;
+    fix_owner(&own.work_dir, Some(config))?;
     drop(progress);
     let mut next = NEXT.to_owned();
-    if let Some(address) =
-        flags.keys.as_ref().map(|_| own.advertise.as_ref().unwrap_or(&own.listen))
-    {
+    if kept.is_none() {
+        let address = own.advertise.as_ref().unwrap_or(&own.listen);
         let context = format!("  holdfast context update --master {address}\n  For each");
         next = next.replacen("  For each", &context, 1);
         next += "  For Prometheus: holdfast context prometheus --out DIR\n";
     }
-    report(output, &summary, [&file, dir.0], aside.as_deref(), &next)
+    Outcome { file, summary, work_dir: own.work_dir, aside, taken, warnings }.print(output, &next)
 }
 
-impl Restore {
-    /// Finds a backup of a `known` cluster. If none is known, `fits` decides.
-    fn find(
-        &self,
-        known: &[String],
-        fits: impl Fn(&Summary) -> bool,
-    ) -> Result<(PathBuf, Backup), Failure> {
-        let known = self.cluster.as_ref().map_or(known, std::slice::from_ref);
-        choice::find(&self.file, |it| {
-            if known.is_empty() { fits(it) } else { known.contains(&choice::cluster(it)) }
-        })
-    }
+/// The master that the config file describes before the restore.
+struct OldMaster {
+    flags: Flags,
+    keys: Keys,
+    has_data: bool,
+    /// The clusters of its keys and of its data.
+    clusters: Vec<String>,
+    /// Its Raft address.
+    address: String,
+    /// The Raft addresses in `--peers` and in its data, which may be newer than the backup.
+    members: Vec<String>,
+}
 
-    /// Finds the backup that belongs to the keys, and writes the files of a new machine.
-    fn install(
-        &self,
-        config: &Path,
-        keys: &Path,
-        host: &str,
-    ) -> Result<(PathBuf, Backup), Failure> {
-        let unusable =
-            |reason: &str| Failure::Usage(format!("--keys {}: {reason}", keys.display()));
-        let text = edge::input::read_file(keys).map_err(|it| unusable(&it.to_string()))?;
-        // The parser's error could quote a key.
-        let saved =
-            serde_json::from_str::<MasterFiles>(&text).ok().filter(|it| !it.names.is_empty());
-        let port = |it: &MasterFiles| Some(it.masters.first()?.parse::<Address>().ok()?.port);
-        let saved = saved.and_then(|it| Some((port(&it)?, it)));
-        let (port, mut saved) =
-            saved.ok_or_else(|| unusable("expected the output of `holdfast snapshot keys`"))?;
-        let json = |name: &str| {
-            let text = saved.files.get(&format!("issuer/{name}"));
-            text.and_then(|it| serde_json::from_str::<Value>(it).ok()).unwrap_or_default()
-        };
-        let known: Vec<String> = serde_json::from_value(json(guards::CLUSTERS)).unwrap_or_default();
-        let (file, backup) = self.find(&known, |_| false)?;
-        let step = serde_json::from_value(json("rotation.json")["step"].clone());
-        if backup.rotation_step() > step.unwrap_or_default() {
-            anstream::eprintln!(
-                "warning: the keys are from before the end of a `holdfast ca rotate`; repeat this \
-                 with newer ones, or see \"New machines\" in docs/backups/restoring.md"
-            );
+impl OldMaster {
+    async fn inspect(flags: Flags) -> Result<Self, Failure> {
+        let (address, peers) = flags.peer_addresses().map_err(refused)?;
+        let has_data = WorkDir(&flags.work_dir).has_data().map_err(|error| match error {
+            StartError::InUse { .. } => {
+                Failure::Refused(format!("master {} is running ({error}); stop it first", flags.id))
+            }
+            other => refused(other),
+        })?;
+        let keys = Keys::of_host(&flags);
+        let mut clusters = keys.clusters.clone();
+        let mut members: Vec<_> = peers.iter().map(ToString::to_string).collect();
+        if let Some(data) = summary_of(&flags.work_dir).await {
+            clusters.extend(data.cluster_id);
+            members.extend(data.members.into_iter().map(|(_, _, address)| address));
         }
-        // Like a master that joins, it gets an id that no former master had.
-        saved.id = backup.summary().masters.into_keys().fold(100, u64::max).saturating_add(1);
-        host.clone_into(&mut saved.names[0]);
-        saved.masters = vec![Address { host: host.to_owned(), port }.to_string()];
-        join::master::install(config, &saved, port)?;
-        Ok((file, backup))
+        Ok(Self { flags, keys, has_data, clusters, address: address.to_string(), members })
+    }
+
+    /// Returns whether a backup is of this master's cluster.
+    fn fits(&self, backup: &Summary) -> bool {
+        if self.clusters.is_empty() {
+            return backup.masters.get(&self.flags.id) == Some(&self.address);
+        }
+        self.clusters.contains(&choice::cluster(backup))
+    }
+
+    /// Checks that it can keep its files, at `host` if that is given.
+    fn check_kept(&self, host: Option<&str>, comparison: &Comparison) -> Result<(), Failure> {
+        let public = self.flags.advertise.as_ref().unwrap_or(&self.flags.listen);
+        if host.is_some_and(|it| tls::canonical_host(tls::host(public)).as_deref() != Some(it)) {
+            return Err(Failure::Refused(format!(
+                "{} has the data of the master at {public}; leave out --host to restore that \
+                 master, or move its data away",
+                self.flags.work_dir.display()
+            )));
+        }
+        if comparison.adds_secrets_keys && self.flags.secrets_key.is_none() {
+            let text = "the backup has secrets; add secrets-key = \"FILE\" to the config file, and \
+                        the restore writes their key there";
+            return Err(Failure::Refused(text.to_owned()));
+        }
+        Ok(())
     }
 }
 
-fn report(
-    output: Output,
-    summary: &Summary,
-    [file, work_dir]: [&Path; 2],
-    aside: Option<&Path>,
-    next: &str,
-) -> Result<(), Failure> {
-    if output.is_data() {
-        let mut shown = json!(summary);
-        (shown["file"], shown["set_aside"]) = (json!(file), json!(aside));
-        return print_data(output, &shown);
+/// Finds the backup, and compares it with the keys. Also returns `old` if it keeps its files.
+fn make_plan<'a>(
+    sources: &Sources<'_>,
+    host: Option<&str>,
+    old: Option<&'a OldMaster>,
+) -> Result<(Plan, Option<&'a OldMaster>), Failure> {
+    let kept = old.filter(|it| host.is_none() || it.has_data);
+    let mut plan = sources.find(|it| kept.is_none_or(|old| old.fits(it)))?;
+    // With the new id, the data is from this same command, which is being repeated.
+    let kept = kept.filter(|it| host.is_none() || it.flags.id != plan.new_id());
+    if let Some(old) = kept {
+        plan.keep_files(old.keys.clone(), sources)?;
+        plan.comparison.iter().try_for_each(|it| old.check_kept(host, it))?;
+    } else {
+        let host = host.expect("without --host, there is a config file, and it is kept");
+        plan.install_files(host, old.map(|it| it.keys.clone()), sources)?;
     }
-    print_summary(output, "restored to", work_dir, summary)?;
-    let aside = aside.map(|it| format!("the old data is in {}\n", it.display()));
-    print(&format!("the backup was {}\n{}{next}", file.display(), aside.unwrap_or_default()))
+    Ok((plan, kept))
+}
+
+/// Returns the keys that were taken, and the warnings. Keys that do not fit are no reason to
+/// refuse, because they may be all that is left.
+fn findings(comparison: &Comparison) -> (Vec<String>, Vec<String>) {
+    let mismatches = comparison.mismatches.iter().map(ToString::to_string);
+    (comparison.taken.clone(), mismatches.chain(comparison.warning.clone()).collect())
+}
+
+/// Refuses while another master responds, and returns the Raft addresses of all former masters.
+fn check_stopped(plan: &Plan, kept: Option<&OldMaster>) -> Result<Vec<String>, Failure> {
+    let known = plan.summary.masters.values().chain(kept.into_iter().flat_map(|it| &it.members));
+    let others = known.filter(|it| kept.is_none_or(|old| old.address != **it));
+    let peers = Vec::from_iter(others.cloned().collect::<BTreeSet<_>>());
+    // A firewall usually opens the Raft port only to masters, which a new machine is not yet.
+    let public = peers.iter().filter_map(|it| plan.backup.public_address(it));
+    match guards::first_listening(&peers.iter().cloned().chain(public).collect::<Vec<_>>()) {
+        None => Ok(peers),
+        Some(address) => Err(Failure::Refused(format!(
+            "a master answers at {address}: if it is restored already, add this host with \
+             `holdfast join`; otherwise stop it (use --ignore-members if that is another process). \
+             To test a backup, use `holdfast drill restore`"
+        ))),
+    }
+}
+
+/// A finished restore.
+struct Outcome {
+    file: PathBuf,
+    summary: Summary,
+    work_dir: PathBuf,
+    /// The folder with the old data.
+    aside: Option<PathBuf>,
+    /// The keys that were taken from other sources.
+    taken: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl Outcome {
+    fn print(&self, output: Output, next: &str) -> Result<(), Failure> {
+        if output.is_data() {
+            let mut shown = json!(self.summary);
+            (shown["file"], shown["set_aside"]) = (json!(self.file), json!(self.aside));
+            (shown["keys_taken"], shown["warnings"]) = (json!(self.taken), json!(self.warnings));
+            return print_data(output, &shown);
+        }
+        print_summary(output, "restored to", &self.work_dir, &self.summary)?;
+        let mut lines = vec![format!("the backup was {}", self.file.display())];
+        lines.extend(self.aside.iter().map(|it| format!("the old data is in {}", it.display())));
+        lines.extend(self.taken.iter().map(|it| format!("took {it}")));
+        if !self.warnings.is_empty() {
+            lines.push("until you start the master, you can repeat this with other --keys".into());
+        }
+        print(&format!("{}\n{next}", lines.join("\n")))
+    }
 }
 
 #[cfg(test)]
