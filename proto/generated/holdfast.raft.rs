@@ -886,10 +886,10 @@ pub mod raft_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Consensus between masters, on their peer listeners.
     #[derive(Debug, Clone)]
     pub struct RaftServiceClient<T> {
@@ -929,13 +929,14 @@ pub mod raft_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RaftServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -975,13 +976,21 @@ pub mod raft_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::Hello>,
         ) -> std::result::Result<tonic::Response<super::Hello>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/Greet");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/Greet",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "Greet"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "Greet"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn stream_append(
@@ -991,12 +1000,18 @@ pub mod raft_service_client {
             tonic::Response<tonic::codec::Streaming<super::AppendResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/StreamAppend");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/StreamAppend",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("holdfast.raft.RaftService", "StreamAppend"));
@@ -1006,38 +1021,63 @@ pub mod raft_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::VoteRequest>,
         ) -> std::result::Result<tonic::Response<super::VoteResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/Vote");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/Vote",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "Vote"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "Vote"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn pre_vote(
             &mut self,
             request: impl tonic::IntoRequest<super::VoteRequest>,
         ) -> std::result::Result<tonic::Response<super::VoteResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/PreVote");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/PreVote",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "PreVote"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "PreVote"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn transfer_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::TransferRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransferResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::TransferResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/TransferLeader");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/TransferLeader",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("holdfast.raft.RaftService", "TransferLeader"));
@@ -1047,13 +1087,22 @@ pub mod raft_service_client {
         pub async fn snapshot_offset(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotHead>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotReached>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SnapshotReached>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/SnapshotOffset");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/SnapshotOffset",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("holdfast.raft.RaftService", "SnapshotOffset"));
@@ -1062,41 +1111,67 @@ pub mod raft_service_client {
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SnapshotPart>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SnapshotResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/Snapshot");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/Snapshot",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "Snapshot"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "Snapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
         pub async fn digest(
             &mut self,
             request: impl tonic::IntoRequest<super::DigestRequest>,
         ) -> std::result::Result<tonic::Response<super::DigestResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/Digest");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/Digest",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "Digest"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "Digest"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn quarantine(
             &mut self,
             request: impl tonic::IntoRequest<super::QuarantineRequest>,
         ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/Quarantine");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/Quarantine",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "Quarantine"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "Quarantine"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn fetch_snapshot(
@@ -1106,12 +1181,18 @@ pub mod raft_service_client {
             tonic::Response<tonic::codec::Streaming<super::SnapshotPart>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/FetchSnapshot");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/FetchSnapshot",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("holdfast.raft.RaftService", "FetchSnapshot"));
@@ -1122,26 +1203,42 @@ pub mod raft_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::Relayed>,
         ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/Relay");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/Relay",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "Relay"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "Relay"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn trial(
             &mut self,
             request: impl tonic::IntoRequest<super::TrialRequest>,
         ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/Trial");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/Trial",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "Trial"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "Trial"));
             self.inner.unary(req, path, codec).await
         }
         /// A call of the application, between current members only.
@@ -1149,28 +1246,46 @@ pub mod raft_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::Opaque>,
         ) -> std::result::Result<tonic::Response<super::Opaque>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/MemberCall");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/MemberCall",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "MemberCall"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "MemberCall"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the commit index, once a quorum has confirmed that the callee leads.
         pub async fn read_index(
             &mut self,
             request: impl tonic::IntoRequest<super::Empty>,
-        ) -> std::result::Result<tonic::Response<super::ReadIndexResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadIndexResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.raft.RaftService/ReadIndex");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.raft.RaftService/ReadIndex",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.raft.RaftService", "ReadIndex"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.raft.RaftService", "ReadIndex"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1183,7 +1298,7 @@ pub mod raft_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServiceServer.
@@ -1197,12 +1312,16 @@ pub mod raft_service_server {
         /// Server streaming response type for the StreamAppend method.
         type StreamAppendStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::AppendResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         async fn stream_append(
             &self,
             request: tonic::Request<tonic::Streaming<super::AppendRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::StreamAppendStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::StreamAppendStream>,
+            tonic::Status,
+        >;
         async fn vote(
             &self,
             request: tonic::Request<super::VoteRequest>,
@@ -1214,7 +1333,10 @@ pub mod raft_service_server {
         async fn transfer_leader(
             &self,
             request: tonic::Request<super::TransferRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransferResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::TransferResponse>,
+            tonic::Status,
+        >;
         /// Returns how much of a snapshot the receiver already has, so that a transfer can resume.
         async fn snapshot_offset(
             &self,
@@ -1223,7 +1345,10 @@ pub mod raft_service_server {
         async fn snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotPart>>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SnapshotResponse>,
+            tonic::Status,
+        >;
         async fn digest(
             &self,
             request: tonic::Request<super::DigestRequest>,
@@ -1235,12 +1360,16 @@ pub mod raft_service_server {
         /// Server streaming response type for the FetchSnapshot method.
         type FetchSnapshotStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::SnapshotPart, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         async fn fetch_snapshot(
             &self,
             request: tonic::Request<super::FetchRequest>,
-        ) -> std::result::Result<tonic::Response<Self::FetchSnapshotStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::FetchSnapshotStream>,
+            tonic::Status,
+        >;
         /// Forwards a command to the leader, which decides whether to propose it.
         async fn relay(
             &self,
@@ -1259,7 +1388,10 @@ pub mod raft_service_server {
         async fn read_index(
             &self,
             request: tonic::Request<super::Empty>,
-        ) -> std::result::Result<tonic::Response<super::ReadIndexResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadIndexResponse>,
+            tonic::Status,
+        >;
     }
     /// Consensus between masters, on their peer listeners.
     #[derive(Debug)]
@@ -1283,7 +1415,10 @@ pub mod raft_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1338,13 +1473,21 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/Greet" => {
                     #[allow(non_camel_case_types)]
                     struct GreetSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::Hello> for GreetSvc<T> {
+                    impl<T: RaftService> tonic::server::UnaryService<super::Hello>
+                    for GreetSvc<T> {
                         type Response = super::Hello;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::Hello>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Hello>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RaftService>::greet(&inner, request).await };
+                            let fut = async move {
+                                <T as RaftService>::greet(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1373,14 +1516,21 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/StreamAppend" => {
                     #[allow(non_camel_case_types)]
                     struct StreamAppendSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::StreamingService<super::AppendRequest> for StreamAppendSvc<T> {
+                    impl<
+                        T: RaftService,
+                    > tonic::server::StreamingService<super::AppendRequest>
+                    for StreamAppendSvc<T> {
                         type Response = super::AppendResponse;
                         type ResponseStream = T::StreamAppendStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::AppendRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::AppendRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -1414,16 +1564,21 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/Vote" => {
                     #[allow(non_camel_case_types)]
                     struct VoteSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::VoteRequest> for VoteSvc<T> {
+                    impl<T: RaftService> tonic::server::UnaryService<super::VoteRequest>
+                    for VoteSvc<T> {
                         type Response = super::VoteResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::VoteRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RaftService>::vote(&inner, request).await };
+                            let fut = async move {
+                                <T as RaftService>::vote(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1452,16 +1607,21 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/PreVote" => {
                     #[allow(non_camel_case_types)]
                     struct PreVoteSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::VoteRequest> for PreVoteSvc<T> {
+                    impl<T: RaftService> tonic::server::UnaryService<super::VoteRequest>
+                    for PreVoteSvc<T> {
                         type Response = super::VoteResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::VoteRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RaftService>::pre_vote(&inner, request).await };
+                            let fut = async move {
+                                <T as RaftService>::pre_vote(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1490,9 +1650,15 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/TransferLeader" => {
                     #[allow(non_camel_case_types)]
                     struct TransferLeaderSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::TransferRequest> for TransferLeaderSvc<T> {
+                    impl<
+                        T: RaftService,
+                    > tonic::server::UnaryService<super::TransferRequest>
+                    for TransferLeaderSvc<T> {
                         type Response = super::TransferResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::TransferRequest>,
@@ -1529,9 +1695,13 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/SnapshotOffset" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotOffsetSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::SnapshotHead> for SnapshotOffsetSvc<T> {
+                    impl<T: RaftService> tonic::server::UnaryService<super::SnapshotHead>
+                    for SnapshotOffsetSvc<T> {
                         type Response = super::SnapshotReached;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SnapshotHead>,
@@ -1568,16 +1738,25 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/Snapshot" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::ClientStreamingService<super::SnapshotPart> for SnapshotSvc<T> {
+                    impl<
+                        T: RaftService,
+                    > tonic::server::ClientStreamingService<super::SnapshotPart>
+                    for SnapshotSvc<T> {
                         type Response = super::SnapshotResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::SnapshotPart>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::SnapshotPart>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RaftService>::snapshot(&inner, request).await };
+                            let fut = async move {
+                                <T as RaftService>::snapshot(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1606,16 +1785,23 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/Digest" => {
                     #[allow(non_camel_case_types)]
                     struct DigestSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::DigestRequest> for DigestSvc<T> {
+                    impl<
+                        T: RaftService,
+                    > tonic::server::UnaryService<super::DigestRequest>
+                    for DigestSvc<T> {
                         type Response = super::DigestResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DigestRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RaftService>::digest(&inner, request).await };
+                            let fut = async move {
+                                <T as RaftService>::digest(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1644,9 +1830,15 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/Quarantine" => {
                     #[allow(non_camel_case_types)]
                     struct QuarantineSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::QuarantineRequest> for QuarantineSvc<T> {
+                    impl<
+                        T: RaftService,
+                    > tonic::server::UnaryService<super::QuarantineRequest>
+                    for QuarantineSvc<T> {
                         type Response = super::Empty;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::QuarantineRequest>,
@@ -1683,13 +1875,16 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/FetchSnapshot" => {
                     #[allow(non_camel_case_types)]
                     struct FetchSnapshotSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::ServerStreamingService<super::FetchRequest>
-                        for FetchSnapshotSvc<T>
-                    {
+                    impl<
+                        T: RaftService,
+                    > tonic::server::ServerStreamingService<super::FetchRequest>
+                    for FetchSnapshotSvc<T> {
                         type Response = super::SnapshotPart;
                         type ResponseStream = T::FetchSnapshotStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::FetchRequest>,
@@ -1726,16 +1921,21 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/Relay" => {
                     #[allow(non_camel_case_types)]
                     struct RelaySvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::Relayed> for RelaySvc<T> {
+                    impl<T: RaftService> tonic::server::UnaryService<super::Relayed>
+                    for RelaySvc<T> {
                         type Response = super::Empty;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::Relayed>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RaftService>::relay(&inner, request).await };
+                            let fut = async move {
+                                <T as RaftService>::relay(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1764,16 +1964,21 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/Trial" => {
                     #[allow(non_camel_case_types)]
                     struct TrialSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::TrialRequest> for TrialSvc<T> {
+                    impl<T: RaftService> tonic::server::UnaryService<super::TrialRequest>
+                    for TrialSvc<T> {
                         type Response = super::Empty;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::TrialRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RaftService>::trial(&inner, request).await };
+                            let fut = async move {
+                                <T as RaftService>::trial(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1802,10 +2007,17 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/MemberCall" => {
                     #[allow(non_camel_case_types)]
                     struct MemberCallSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::Opaque> for MemberCallSvc<T> {
+                    impl<T: RaftService> tonic::server::UnaryService<super::Opaque>
+                    for MemberCallSvc<T> {
                         type Response = super::Opaque;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::Opaque>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Opaque>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
                                 <T as RaftService>::member_call(&inner, request).await
@@ -1838,10 +2050,17 @@ pub mod raft_service_server {
                 "/holdfast.raft.RaftService/ReadIndex" => {
                     #[allow(non_camel_case_types)]
                     struct ReadIndexSvc<T: RaftService>(pub Arc<T>);
-                    impl<T: RaftService> tonic::server::UnaryService<super::Empty> for ReadIndexSvc<T> {
+                    impl<T: RaftService> tonic::server::UnaryService<super::Empty>
+                    for ReadIndexSvc<T> {
                         type Response = super::ReadIndexResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::Empty>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Empty>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
                                 <T as RaftService>::read_index(&inner, request).await
@@ -1871,16 +2090,25 @@ pub mod raft_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
