@@ -449,6 +449,12 @@ impl<M: Machine> Node<M> {
         Ok(())
     }
 
+    /// Returns whether a member has answered that it was restored or recovered apart from this one.
+    #[must_use]
+    pub fn has_member_of_other_lineage(&self) -> bool {
+        self.inner.handshake.has_member_of_other_lineage()
+    }
+
     /// Returns the public address that a peer last announced.
     #[must_use]
     pub fn peer_advertise(&self, id: MasterId) -> Option<String> {

@@ -9,6 +9,7 @@
 //! reported only after it is durable, and is kept until the master acknowledges it.
 //!
 //! - `event.rs`: events, actions and checkpoint writes
+//! - `allegiance.rs`: whether to register with the masters of another incarnation
 //! - `orders.rs`: executes batches of orders
 //! - `requests.rs`: unnumbered instructions from the leader, and task output
 //! - `volume_status.rs`: volumes that become unavailable or return
@@ -28,6 +29,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+pub mod allegiance;
 mod copies;
 mod disks;
 mod display;
@@ -409,7 +411,9 @@ impl Core {
             }
             MasterMessage::Instruct(instruction) => self.enqueue_instruction(instruction),
             MasterMessage::Position { version, .. } => self.store_version(version, actions),
-            MasterMessage::Ping => actions.push(Action::Send(AgentMessage::Pong)),
+            MasterMessage::Ping | MasterMessage::CheckVolumes(_) => {
+                actions.push(Action::Send(AgentMessage::Pong));
+            }
             MasterMessage::Masters(masters) => {
                 if masters != self.masters {
                     self.masters.clone_from(&masters);

@@ -11,12 +11,15 @@ use agent_protocol::message::{AgentMessage, Fence, Instruction, MasterMessage, O
 use agent_protocol::usage::HostCondition;
 use proto::mesos::v1::executor::Event as ExecutorEvent;
 use resources::operation::Operation;
+use resources::resource::Resource;
 use resources::task::ExecutorName;
 use resources::types::id::Seq;
 use resources::types::time::Timestamp;
 
 use super::counters::Counters;
-use super::handle::{ExecutorCallError, Input, Signal, State, Stream, StreamId, Subscription};
+use super::handle::{
+    ExecutorCallError, Input, SharedFence, Signal, State, Stream, StreamId, Subscription,
+};
 use super::reporting::{changes_executors, changes_volumes, ends_executor};
 use super::task_monitor::TaskMonitor;
 use super::usage_monitor::UsageMonitor;
@@ -52,6 +55,7 @@ pub(super) struct EventLoop {
     pub(super) backups: Backups,
     pub(super) guards: super::volume_locks::Guards,
     pub(super) stream: Option<Stream>,
+    pub(super) fence: SharedFence,
     pub(super) is_registered: bool,
     pub(super) counters: Counters,
     pub(super) steps: thread_channel::Sender<VolumeStep>,
@@ -76,6 +80,7 @@ pub(super) struct EventLoop {
 
 impl EventLoop {
     pub(super) fn run(&mut self, mut inbox: mpsc::Receiver<Input>) {
+        self.fence.publish(&self.core);
         self.roll_back_imports();
         self.step(Event::Started);
         self.check_disk();
@@ -110,6 +115,10 @@ impl EventLoop {
                     self.step(Event::Opened);
                 }
                 Input::Received(id, fence, mut message) => {
+                    // A new fault closes the stream, so the masters get no answer.
+                    if let MasterMessage::CheckVolumes(volumes) = &message {
+                        self.check_volumes(volumes);
+                    }
                     if self.is_current(id) {
                         if let MasterMessage::Orders(orders) = &mut message {
                             next_input = coalesce_orders(&mut inbox, id, &fence, orders);
@@ -145,7 +154,16 @@ impl EventLoop {
             self.step(Event::Received(fence, message));
         } else {
             self.note_volumes(Event::Received(fence, message));
+            self.fence.publish(&self.core);
         }
+    }
+
+    fn check_volumes(&mut self, volumes: &[Resource]) {
+        let recorded =
+            volumes.iter().filter_map(|it| Some((it.clone(), *self.core.record_of(it)?)));
+        let checks = recorded.filter_map(|it| volume_monitor::check_volume(&self.volumes, &it));
+        let checks = checks.collect();
+        self.note_volumes(Event::VolumesChecked(checks));
     }
 
     fn note_volumes(&mut self, event: Event) {

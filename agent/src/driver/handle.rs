@@ -11,11 +11,12 @@ use agent_protocol::message::{AgentMessage, Fence, MasterMessage};
 use agent_protocol::usage::HostCondition;
 use proto::mesos::v1::executor::Event as ExecutorEvent;
 use resources::task::{ExecutorName, TaskStatus};
-use resources::types::id::{AgentId, TaskId};
+use resources::types::id::{AgentId, CheckpointId, TaskId};
 
 use super::hints::Hints;
 use super::principals::PrincipalSync;
 use super::{View, VolumeLock};
+use crate::core::Core;
 use crate::core::event::{Event, Pause, VolumeKey};
 use crate::core::tasks::event::TaskEvent;
 use crate::core::volume_locks::Activity;
@@ -120,6 +121,20 @@ pub(crate) enum Input {
     Stop,
 }
 
+/// The agent's identity and stored fence, which the event loop publishes for the session.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SharedFence(Arc<Mutex<Option<(CheckpointId, Fence)>>>);
+
+impl SharedFence {
+    pub(crate) fn publish(&self, core: &Core) {
+        *self.0.lock() = core.fence().map(|it| (core.identity().checkpoint_id.clone(), it.clone()));
+    }
+
+    pub(crate) fn get(&self) -> Option<(CheckpointId, Fence)> {
+        self.0.lock().clone()
+    }
+}
+
 /// A cloneable handle to the event loop.
 #[derive(Debug, Clone)]
 pub(crate) struct Handle {
@@ -136,6 +151,7 @@ pub(crate) struct Handle {
     /// The name of the master that last accepted a stream.
     pub(crate) master_hostname: Arc<Mutex<Option<String>>>,
     pub(crate) hints: Arc<Hints>,
+    pub(crate) fence: SharedFence,
     /// Held by the running scrape of each format of the metrics.
     pub(crate) scrapes: [Arc<tokio::sync::Mutex<()>>; 2],
     pub(super) inputs: mpsc::Sender<Input>,
@@ -168,6 +184,7 @@ impl Handle {
             principals: None,
             master_hostname: Arc::default(),
             hints: Arc::default(),
+            fence: SharedFence::default(),
             scrapes: Default::default(),
             inputs,
             state,
@@ -239,6 +256,14 @@ impl Handle {
     /// Returns the latest list of masters, which may come from the checkpoint or a master's hint.
     pub(crate) fn masters(&self) -> Vec<String> {
         self.hints.with_introduced(self.masters.borrow().clone())
+    }
+    /// Takes a hint that `leader` leads. Only a caller that has proved to be a master may name an
+    /// unknown address.
+    pub(crate) fn hint(&self, leader: &str, is_from_master: bool) {
+        if is_from_master {
+            self.hints.introduce(leader);
+        }
+        self.hints.add(leader, &self.masters());
     }
     /// Returns a receiver for the driver's state.
     pub(crate) fn state(&self) -> watch::Receiver<State> {

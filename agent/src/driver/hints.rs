@@ -24,6 +24,8 @@ pub(crate) struct Hints {
     pending: Mutex<VecDeque<Address>>,
     /// The last leader that has proved to be a master, until a leader lists the masters.
     introduced: Mutex<Option<String>>,
+    /// The masters of `--master`. A recovery may have left them behind, and they must learn that.
+    configured: Mutex<Vec<Address>>,
     arrived: Notify,
     next_lookup_at: Mutex<Option<Instant>>,
     term: AtomicU64,
@@ -41,16 +43,26 @@ impl Hints {
         *self.introduced.lock() = None;
     }
 
+    /// Forgets the introduction of a leader that the agent does not follow.
+    pub(crate) fn withdraw(&self, leader: &Address) {
+        self.introduced.lock().take_if(|it| Address::parse_lenient(it).as_ref() == Some(leader));
+    }
+
+    pub(crate) fn set_configured(&self, masters: &[Address]) {
+        *self.configured.lock() = masters.to_vec();
+    }
+
     /// Puts an introduced leader before the `listed` masters, which may all be gone.
     pub(super) fn with_introduced(&self, listed: Vec<String>) -> Vec<String> {
         let introduced = self.introduced.lock().clone().filter(|it| !listed.contains(it));
         introduced.into_iter().chain(listed).collect()
     }
 
-    /// Queues a hint that `leader` leads, unless it is not among the cluster's `masters`.
+    /// Queues a hint that `leader` leads, if it is configured or among the cluster's `masters`.
     pub(crate) fn add(&self, leader: &str, masters: &[String]) {
-        let known = masters.iter().find(|master| *master == leader);
-        let Some(leader) = known.and_then(|it| Address::parse_lenient(it)) else { return };
+        let is_listed = masters.iter().any(|master| master == leader);
+        let is_known = |it: &Address| is_listed || self.configured.lock().contains(it);
+        let Some(leader) = Address::parse_lenient(leader).filter(is_known) else { return };
         let mut pending = self.pending.lock();
         if !pending.contains(&leader) {
             pending.push_back(leader);

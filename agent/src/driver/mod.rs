@@ -52,7 +52,7 @@ pub(crate) use self::counters::Counters;
 use self::event_loop::EventLoop;
 pub(crate) use self::event_loop::decode_facts;
 pub(crate) use self::handle::{
-    ExecutorCallError, Handle, Input, Signal, State, Stream, StreamId, Subscription,
+    ExecutorCallError, Handle, Input, SharedFence, Signal, State, Stream, StreamId, Subscription,
 };
 pub(crate) use self::view::{ExecutorView, TaskView, View};
 pub(crate) use self::volume_locks::VolumeLock;
@@ -121,6 +121,7 @@ impl Driver {
             transfers,
             backups,
             stream: None,
+            fence: handle.fence.clone(),
             is_registered: false,
             counters: Counters::default(),
             steps,

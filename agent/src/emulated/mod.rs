@@ -12,6 +12,7 @@ mod storage;
 mod transfers;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -39,7 +40,7 @@ use crate::core::event::{Action, DurableState, Event, Identity, Marker, VolumeSt
 use crate::core::tasks::event::{
     Clock, ExecutorLaunch, RunnerAction, SupervisorEvent, SupervisorEventKind, TaskEvent,
 };
-use crate::driver::{Handle, Input, Signal, State, Stream, StreamId, decode_facts};
+use crate::driver::{Handle, Input, SharedFence, Signal, State, Stream, StreamId, decode_facts};
 use crate::session::ConnectionPool;
 use crate::startup::recovery;
 
@@ -88,7 +89,8 @@ pub async fn emulate(
     let (state_tx, state) = watch::channel(State::Recovering);
     let (masters_tx, masters) = watch::channel(Vec::new());
     let handle = Handle::new(inputs, state, masters);
-    let EmulatedAgent { hostname, advertise, pool, machine } = agent;
+    let EmulatedAgent { hostname, advertise, pool, mut machine } = agent;
+    let hints = machine.as_mut().and_then(|machine| machine.hints.take());
     let seed = machine.as_ref().map_or_else(rand::random, |machine| machine.seed);
     let info = AgentInfo {
         hostname,
@@ -108,14 +110,23 @@ pub async fn emulate(
             (core, Some(storage))
         }
     };
-    let event_loop =
-        EventLoop { runner, ..EventLoop::new(core, storage, observer, state_tx, masters_tx) };
+    let fence = handle.fence.clone();
+    fence.publish(&core);
+    let event_loop = EventLoop::new(core, storage, observer, state_tx, masters_tx);
+    let event_loop = EventLoop { runner, fence, ..event_loop };
     let mut exit_state = handle.state();
     let session = async {
-        tokio::select! {
-            result = crate::run_sessions(&config, &pool, seed, handle, stop) => {
-                result.map_err(|stop| stop.to_string())
+        let forwarding = forward_hints(hints, handle.clone());
+        let sessions = crate::run_sessions(&config, &pool, seed, handle, stop);
+        let sessions = async {
+            tokio::select! {
+                biased;
+                result = sessions => result,
+                never = forwarding => match never {},
             }
+        };
+        tokio::select! {
+            result = sessions => result.map_err(|stop| stop.to_string()),
             reason = crate::exit_reason(&mut exit_state) => Err(reason),
         }
     };
@@ -123,6 +134,16 @@ pub async fn emulate(
     // many agents.
     let (result, ()) = tokio::join!(Box::pin(session), event_loop.run(inbox));
     result
+}
+
+/// Stands in for the HTTP server's route for hints.
+async fn forward_hints(hints: Option<mpsc::Receiver<String>>, handle: Handle) -> Infallible {
+    if let Some(mut hints) = hints {
+        while let Some(leader) = hints.recv().await {
+            handle.hint(&leader, true);
+        }
+    }
+    std::future::pending().await
 }
 
 /// Creates the core of a new agent that stores nothing.
@@ -145,6 +166,7 @@ struct EventLoop<T> {
     /// Whether the disk has failed, after which nothing may be sent.
     is_aborted: bool,
     stream: Option<Stream>,
+    fence: SharedFence,
     is_registered: bool,
     state: watch::Sender<State>,
     masters: watch::Sender<Vec<String>>,
@@ -172,6 +194,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             backups: Backups::new(WorkStatus::Running),
             is_aborted: false,
             stream: None,
+            fence: SharedFence::default(),
             is_registered: false,
             state,
             masters,
@@ -239,7 +262,11 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             }
             Input::Received(id, fence, message) if self.is_current(id) => {
                 self.decode_for_core(&message);
+                let is_new = self.core.fence() != Some(&fence);
                 self.step(Event::Received(fence, message));
+                if is_new {
+                    self.fence.publish(&self.core);
+                }
             }
             Input::Closed(id) if self.is_current(id) => {
                 self.drop_stream();

@@ -32,6 +32,7 @@ const BOOT_ID: &str = "simulated";
 pub struct SimulatedMachine {
     pub(super) seed: u64,
     pub(super) processes: Arc<dyn Processes>,
+    pub(super) hints: Option<tokio::sync::mpsc::Receiver<String>>,
     checkpoint: Checkpoint,
     stored: Stored,
     directories: Arc<dyn Directories>,
@@ -56,7 +57,13 @@ impl SimulatedMachine {
         let opened =
             Checkpoint::open_backend(file, new_id).map_err(|failure| failure.to_string())?;
         let (checkpoint, stored) = opened;
-        Ok(Self { seed, processes, checkpoint, stored, directories })
+        Ok(Self { seed, processes, hints: None, checkpoint, stored, directories })
+    }
+
+    /// Gives the agent the addresses of the leaders that introduce themselves at its port.
+    #[must_use]
+    pub fn with_hints(self, hints: tokio::sync::mpsc::Receiver<String>) -> Self {
+        Self { hints: Some(hints), ..self }
     }
 
     /// Returns the checkpoint file of a reinstalled host. It is built in the real directory

@@ -227,10 +227,7 @@ fn leader_hint(server: &Server, parts: &Parts) -> Response {
         return plain(StatusCode::BAD_REQUEST, "Expecting 'leader=host:port' in the query");
     };
     let Some(driver) = ready_driver(server) else { return recovering() };
-    if parts.extensions.get() == Some(&listener::Client::Master) {
-        driver.hints.introduce(leader);
-    }
-    driver.hints.add(leader, &driver.masters());
+    driver.hint(leader, parts.extensions.get() == Some(&listener::Client::Master));
     StatusCode::ACCEPTED.into_response()
 }
 

@@ -8,6 +8,7 @@
 //! - `pool.rs`: connections
 //! - `record.rs`: fetches the masters' record of an agent that has lost its checkpoint
 //! - `renewal.rs`: renews the certificate of a joined agent, and fetches its shared settings
+//! - `rivals.rs`: leaders of other incarnations
 //! - `zk.rs`: leader lookup at a `zk://` URL
 //!
 //! A lasting outage logs one warning, and its end one info line. Messages are limited to 16 MiB,
@@ -19,6 +20,7 @@ mod master_client;
 mod pool;
 pub(crate) mod record;
 pub(crate) mod renewal;
+mod rivals;
 mod zk;
 
 use std::error::Error as _;
@@ -37,6 +39,7 @@ use tonic::{Code, Request, Status, Streaming};
 use tracing::debug;
 
 use agent_protocol::message::{AgentMessage, Fence, MasterMessage, Retry};
+use agent_protocol::rivals::{Label, Sighting};
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
@@ -46,7 +49,9 @@ use resources::types::id::Term;
 use self::leader_finder::{AttemptOutcome, LeaderFinder, Timeouts};
 pub(crate) use self::master_client::MasterClient;
 pub use self::pool::{ConnectionPool, Transport};
+use self::rivals::Rivals;
 use crate::config::{Address, Config};
+use crate::core::allegiance::Answer;
 use crate::core::event::Pause;
 use crate::driver::{Handle, Signal, Stream, StreamId};
 use crate::secrets::Link;
@@ -76,10 +81,26 @@ pub(crate) async fn run(
     pool: &ConnectionPool,
     seed: u64,
     driver: Handle,
+    stop: watch::Receiver<bool>,
+) -> Result<(), Stop> {
+    let (header, rivals) = (authorization(config), Rivals::new());
+    let (header, rivals, driver) = (header.as_ref(), &rivals, &driver);
+    let base = Attempt { config, driver, pool, header, rivals, id: StreamId(0) };
+    driver.hints.set_configured(&config.masters);
+    tokio::select! {
+        biased;
+        result = keep_session(&base, seed, stop) => result,
+        never = base.meet_rivals() => match never {},
+    }
+}
+
+async fn keep_session(
+    base: &Attempt<'_>,
+    seed: u64,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), Stop> {
+    let Attempt { config, driver, pool, .. } = *base;
     let mut finder = LeaderFinder::new(config.masters.clone(), seed);
-    let header = authorization(config);
     let mut detector = zk::Detector::new(config);
     let mut stream_count = 0;
     pool.prefetch(&config.masters);
@@ -96,8 +117,7 @@ pub(crate) async fn run(
             continue;
         }
         let target = finder.target();
-        let id = StreamId(stream_count);
-        let attempt = Attempt { config, driver: &driver, pool, header: header.as_ref(), id };
+        let attempt = Attempt { id: StreamId(stream_count), ..*base };
         // Boxed because lookups are rare, and the future is large.
         let look_up = |master| Box::pin(attempt.look_up(master));
         let outcome = tokio::select! {
@@ -150,6 +170,7 @@ struct Attempt<'a> {
     driver: &'a Handle,
     pool: &'a ConnectionPool,
     header: Option<&'a MetadataValue<Ascii>>,
+    rivals: &'a Rivals,
     id: StreamId,
 }
 
@@ -204,6 +225,10 @@ impl Attempt<'_> {
             Ok(Err(status)) => return classify_status(&status),
             Ok(Ok(response)) => response,
         };
+        // The core has not seen the stream yet, so such a leader gets no registration.
+        if let Err(reason) = self.rivals.check(self.driver, target, label(response.metadata())) {
+            return AttemptOutcome::Lost(reason.to_owned());
+        }
         finder.set_reconnect_delay(reconnect_delay(response.metadata()));
         let channel = response.metadata().contains_key("holdfast-serves-names").then_some(channel);
         let accepts_usage = response.metadata().contains_key(convert::ACCEPTS_USAGE);
@@ -235,15 +260,39 @@ impl Attempt<'_> {
         request
     }
 
-    /// Returns the term that a master leads, from a session without messages. The connection stays
-    /// open for the registration that may follow.
+    /// Returns the term that a master leads, if the agent may register with it.
     async fn look_up(&self, master: Address) -> Option<Term> {
-        let (connection, channel) = self.pool.get(&master, Timeouts::MAX).await.ok()?;
+        let (answer, term) = self.call(&master, None).await?;
+        term.filter(|_| self.rivals.check(self.driver, &master, answer.label).is_ok())
+    }
+
+    /// Opens a session without messages, and returns the answer, with the term if that master
+    /// leads. The connection stays open for the registration that may follow.
+    async fn call(
+        &self,
+        master: &Address,
+        sighting: Option<&Sighting>,
+    ) -> Option<(Answer, Option<Term>)> {
+        let (connection, channel) = self.pool.get(master, Timeouts::MAX).await.ok()?;
         self.pool.evict_later(&connection);
+        let mut request = self.request(futures::stream::empty::<AgentEnvelope>());
+        if let Some(sighting) = sighting {
+            let json = serde_json::to_string(sighting).ok()?;
+            request.metadata_mut().insert(convert::SIGHTING, json.parse().ok()?);
+        }
         let mut client = AgentServiceClient::new(channel);
-        let call = client.session(self.request(futures::stream::empty::<AgentEnvelope>()));
-        let response = timeout(Timeouts::MAX.response, call).await.ok()?.ok()?;
-        response.metadata().get(convert::TERM)?.to_str().ok()?.parse().ok().map(Term)
+        Some(match timeout(Timeouts::MAX.response, client.session(request)).await.ok()? {
+            Ok(response) => {
+                let (metadata, leader) = (response.metadata(), Some(master.to_string()));
+                let term =
+                    metadata.get(convert::TERM).and_then(|it| it.to_str().ok()?.parse().ok());
+                (Answer { label: label(metadata), leader }, term.map(Term))
+            }
+            Err(status) => {
+                let leader = redirect(&status).map(|it| it.to_string());
+                (Answer { label: label(status.metadata()), leader }, None)
+            }
+        })
     }
 
     fn set_link(&self, link: Option<Link>) {
@@ -313,6 +362,7 @@ impl Attempt<'_> {
                         ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
                         deadline = deadline_after(ping_timeout);
                         finder.registered(target, agent_id.as_str(), term.unwrap_or_default());
+                        self.rivals.registered(target);
                         self.pool.prefetch(&self.driver.masters());
                         _principals = self.follow_access();
                         _names = self.follow_names(extras.names.clone(), agent_id.as_str());
@@ -380,6 +430,15 @@ fn reconnect_delay(metadata: &MetadataMap) -> Duration {
     Duration::from_millis(header.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0))
 }
 
+fn label(metadata: &MetadataMap) -> Option<Label> {
+    Label::parse(metadata.get(convert::LABEL)?.to_str().ok()?)
+}
+
+/// Returns the leader that a follower names.
+fn redirect(status: &Status) -> Option<Address> {
+    Address::parse_lenient(status.metadata().get("holdfast-leader")?.to_str().ok()?)
+}
+
 /// Classifies a gRPC status.
 fn classify_status(status: &Status) -> AttemptOutcome {
     if let Some(reason) = status.source().and_then(tls::reason) {
@@ -390,14 +449,10 @@ fn classify_status(status: &Status) -> AttemptOutcome {
         Code::PermissionDenied | Code::FailedPrecondition | Code::InvalidArgument => {
             AttemptOutcome::Refused(status.message().to_owned())
         }
-        Code::Unavailable => {
-            let leader = status.metadata().get("holdfast-leader");
-            let leader = leader.and_then(|value| Address::parse_lenient(value.to_str().ok()?));
-            match leader {
-                Some(leader) => AttemptOutcome::NotLeader(leader),
-                None => AttemptOutcome::Lost(loss_reason(status)),
-            }
-        }
+        Code::Unavailable => match redirect(status) {
+            Some(leader) => AttemptOutcome::NotLeader(leader),
+            None => AttemptOutcome::Lost(loss_reason(status)),
+        },
         _ => AttemptOutcome::Lost(loss_reason(status)),
     }
 }

@@ -1,8 +1,9 @@
 //! Tells the agents that have not registered with a new leader that it leads. If its predecessor
 //! went silent, they would otherwise wait for their keepalive.
 //!
-//! An agent takes an unknown address from a master of a self-managed cluster. Such a leader keeps
-//! sending hints, also to absent agents, which may start at any time and know no current master.
+//! The leader keeps sending hints to all agents without a session. They may know no current master,
+//! and take an unknown address from a master of a self-managed cluster. Or they may follow another
+//! incarnation, which they then report.
 
 use std::io;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::state::Presence;
 /// closed. The other passes replace lost hints.
 const PASS_DELAYS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_secs(1), Duration::from_secs(3)];
-/// The pause before each further pass, in a self-managed cluster.
+/// The pause before each further pass.
 const REPEAT_DELAY: Duration = Duration::from_secs(5);
 /// Limits those passes to 100 hints a second, and with `TIMEOUT` to 200 connections.
 const REPEAT_DELAY_PER_AGENT: Duration = Duration::from_millis(10);
@@ -43,7 +44,7 @@ pub(crate) async fn run(handle: Handle, tls: Option<Tls>) {
         let mut announcing = JoinSet::new();
         if matches!(led, Leadership::Leading { .. }) {
             announcing.spawn(announce(handle.clone(), tls.clone()));
-            announcing.spawn(keep_introducing(handle.clone(), tls.clone()));
+            announcing.spawn(keep_calling(handle.clone(), tls.clone()));
         }
         if leadership.wait_for(|now| *now != led).await.is_err() {
             return;
@@ -53,9 +54,7 @@ pub(crate) async fn run(handle: Handle, tls: Option<Tls>) {
 
 async fn announce(handle: Handle, tls: Option<Tls>) -> Option<()> {
     let client = AgentClient::new(tls.as_ref(), TIMEOUT)?;
-    let hint = Request::new(Method::POST, LEADER_HINT_PATH)
-        .query([("leader", handle.identity().advertise.as_str())])
-        .header("connection", "close");
+    let hint = hint(&handle);
     let (mut sending, mut expected) = (JoinSet::new(), 0);
     let mut delays = PASS_DELAYS;
     // A leader that went silent has closed no connection.
@@ -83,22 +82,34 @@ async fn announce(handle: Handle, tls: Option<Tls>) -> Option<()> {
     Some(())
 }
 
-async fn keep_introducing(handle: Handle, tls: Option<Tls>) -> Option<()> {
-    let (tls, mut sending) = (tls?, JoinSet::new());
+async fn keep_calling(handle: Handle, tls: Option<Tls>) -> Option<()> {
+    let (client, mut sending) = (AgentClient::new(tls.as_ref(), TIMEOUT)?, JoinSet::new());
     loop {
         sleep(REPEAT_DELAY).await;
-        if tls.leaf().is_none_or(|it| it.holder != Holder::Master) {
-            continue;
-        }
+        let introducer =
+            tls.as_ref().filter(|it| it.leaf().is_some_and(|it| it.holder == Holder::Master));
         for (id, address) in missing_agents(&handle, |_| true).await.unwrap_or_default() {
-            if handle.view(Consistency::Stale).await.is_ok_and(|it| !it.has_registered(&id)) {
-                let leader = handle.identity().advertise.clone();
-                sending.spawn(timeout(TIMEOUT, introduce(tls.clone(), address, leader)));
+            // A pass over many agents takes minutes.
+            let view = handle.view(Consistency::Stale).await;
+            if view.is_ok_and(|it| it.state.agent(&id).is_some_and(|agent| it.needs_hint(agent))) {
+                if let Some(tls) = introducer.cloned() {
+                    let leader = handle.identity().advertise.clone();
+                    let call = timeout(TIMEOUT, introduce(tls, address, leader));
+                    sending.spawn(async move { drop(call.await) });
+                } else {
+                    sending.spawn(send(client.clone(), address, hint(&handle)));
+                }
                 sleep(REPEAT_DELAY_PER_AGENT).await;
             }
             while sending.try_join_next().is_some() {}
         }
     }
+}
+
+fn hint(handle: &Handle) -> Request {
+    Request::new(Method::POST, LEADER_HINT_PATH)
+        .query([("leader", handle.identity().advertise.as_str())])
+        .header("connection", "close")
 }
 
 /// Sends a hint without checking the agent's certificate, which the agent cannot renew before it
@@ -115,14 +126,14 @@ async fn introduce(tls: Tls, agent: String, leader: String) -> io::Result<()> {
     stream.read_u8().await.map(drop)
 }
 
-/// Lists the agents that have not registered, with their addresses.
+/// Lists the agents that need a hint, with their addresses.
 async fn missing_agents(
     handle: &Handle,
     wanted: fn(&Presence) -> bool,
 ) -> Option<Vec<(AgentId, String)>> {
     let view = handle.view(Consistency::Stale).await.ok()?;
     let agents = view.state.agents().filter(|agent| wanted(&agent.presence));
-    let missing = agents.filter(|agent| !view.has_registered(&agent.id));
+    let missing = agents.filter(|agent| view.needs_hint(agent));
     Some(missing.filter_map(|it| Some((it.id.clone(), AgentClient::address(it)?))).collect())
 }
 

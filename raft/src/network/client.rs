@@ -246,7 +246,7 @@ impl<M: Machine> Connection<M> {
         response: Result<Response<T>, Status>,
     ) -> Result<T, RpcError<M>> {
         let response = response.map_err(|status| {
-            self.shared.handshake.log_rejection(self.target, &status);
+            self.shared.handshake.record_rejection(self.target, &status);
             unreachable(&status)
         })?;
         self.shared.handshake.check(response.metadata()).map_err(|status| unreachable(&status))?;

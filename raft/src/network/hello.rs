@@ -21,6 +21,8 @@ use crate::progress::Stage;
 /// Protocol version that this build sends, and the highest that it accepts.
 const PROTOCOL: u32 = 1;
 const KEY: &str = "holdfast-hello-bin";
+/// The metadata of a rejection that is due to another lineage.
+const OTHER_LINEAGE_KEY: &str = "holdfast-other-lineage";
 
 /// A reason to reject a peer. The text is sent to it in the gRPC status.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -83,6 +85,8 @@ pub(crate) struct Handshake {
     peer_hellos: Mutex<BTreeMap<u64, wire::Hello>>,
     /// Mismatches already logged, so that a retrying peer causes only one line.
     logged: Mutex<BTreeSet<String>>,
+    /// The peers whose last answer said that they have another lineage.
+    other_lineages: Mutex<BTreeSet<u64>>,
     /// The peer that has another store id for this node. Set only while this node has no history.
     store_rejected_by: watch::Sender<Option<u64>>,
     /// Whether this directory formed a one-node cluster, and thus never checked with peers.
@@ -114,6 +118,7 @@ impl Handshake {
             }),
             peer_hellos: Mutex::default(),
             logged: Mutex::default(),
+            other_lineages: Mutex::default(),
             store_rejected_by: watch::Sender::new(None),
             is_single_node_bootstrap: identity.peers.len() == 1 && identity.lineage == 0,
             wiped_disk_reported_by: watch::Sender::new(None),
@@ -299,6 +304,7 @@ impl Handshake {
                     self.members.progress.record_term(hello.stalled_term, *stage);
                 }
                 self.members.record_claim(&hello);
+                self.other_lineages.lock().remove(&hello.node);
                 if !self.members.routes().is_unverified(&hello) {
                     self.peer_hellos.lock().insert(hello.node, hello.clone());
                 }
@@ -308,12 +314,25 @@ impl Handshake {
         checked.map_err(|mismatch| {
             let text = mismatch.to_string();
             self.log(&text);
-            Status::failed_precondition(text)
+            let mut status = Status::failed_precondition(text);
+            if matches!(mismatch, Mismatch::Lineage(_)) {
+                status.metadata_mut().insert(OTHER_LINEAGE_KEY, MetadataValue::from_static("1"));
+            }
+            status
         })
     }
 
-    /// Logs that a peer rejects this node, once per reason.
-    pub(crate) fn log_rejection(&self, peer: u64, status: &Status) {
+    /// Returns whether a member has answered that it was restored or recovered apart from this one.
+    pub(crate) fn has_member_of_other_lineage(&self) -> bool {
+        let (peers, committed) = (self.other_lineages.lock().clone(), self.members.committed());
+        peers.iter().any(|id| committed.membership().get_node(id).is_some())
+    }
+
+    /// Records that a peer rejects this node, and logs that once per reason.
+    pub(crate) fn record_rejection(&self, peer: u64, status: &Status) {
+        if status.metadata().contains_key(OTHER_LINEAGE_KEY) {
+            self.other_lineages.lock().insert(peer);
+        }
         if status.code() == Code::FailedPrecondition {
             let text = format!("master {peer} refuses this master: {}", status.message());
             if self.logged.lock().insert(text.clone()) {

@@ -1,10 +1,10 @@
-//! `holdfast restore status|keep|finish`: the steps after `snapshot restore` or `recover`.
+//! `holdfast restore status|keep|finish|claim`: the steps after `snapshot restore` or `recover`.
 
 use clap::{Args, Subcommand};
 use client::Reply;
 use schema::{
-    Action, CandidateCopy, CopyCondition, CopyEvidence, HeldAgentState, RestoreDecision,
-    RestoreStatus, routes,
+    Action, CandidateCopy, ClaimAgents, CopyCondition, CopyEvidence, HeldAgentState,
+    RestoreDecision, RestoreStatus, routes,
 };
 
 use crate::cli::client::Client;
@@ -41,9 +41,15 @@ pub(crate) enum Command {
         #[command(flatten)]
         flags: Flags,
     },
+    /// Make these masters the cluster, after `doctor` has named others that had agents
+    #[command(after_help = "Example: holdfast restore claim")]
+    Claim {
+        #[command(flatten)]
+        flags: Flags,
+    },
 }
 
-/// Flags of both decisions.
+/// Flags of all decisions.
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
     #[command(flatten)]
@@ -63,6 +69,7 @@ pub(crate) async fn run(
         Command::Status => {
             return show(output, &client.get(routes::get_restore()).await?);
         }
+        Command::Claim { flags } => return claim(client, output, flags).await,
         Command::Keep { volume, agent, flags } => {
             let usage = || Failure::Usage(format!("expected ROLE/ID, found '{volume}'"));
             let (role, id) = volume.rsplit_once('/').ok_or_else(usage)?;
@@ -102,6 +109,21 @@ pub(crate) async fn run(
         }
     }
     show(output, &status)
+}
+
+async fn claim(client: &mut Client, output: Output, flags: Flags) -> Result<(), Failure> {
+    let Flags { mutation, yes } = flags;
+    if !(yes || mutation.is_dry_run()) {
+        confirm("The agents come here, and the other masters' changes are lost. Continue?")?;
+    }
+    let status = mutation.execute(client, routes::claim_agents(&ClaimAgents::default())).await?;
+    if output.is_data() {
+        print_data(output, &status.json())
+    } else if mutation.is_dry_run() {
+        print_line("dry run: nothing was changed")
+    } else {
+        print_line("these masters are the cluster; agents return once the others no longer lead")
+    }
 }
 
 /// Returns the tasks that reconciling an agent stops. Older masters, and a caller who may not

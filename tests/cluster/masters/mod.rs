@@ -6,6 +6,7 @@
 //! - `fitness.rs`: masters that could not lead
 //! - `live_drill.rs`: failovers that the masters inject themselves
 //! - `mesos_flags.rs`: a cluster with the configuration of Mesos
+//! - `rivals.rs`: masters that return after a recovery
 //! - `release/`: compatibility with the data of an earlier release
 
 mod backups;
@@ -18,4 +19,5 @@ mod mesos_flags;
 mod power_cut;
 mod recovery;
 mod release;
+mod rivals;
 mod servers;

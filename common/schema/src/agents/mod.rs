@@ -3,6 +3,7 @@
 //! - `absence.rs`: the reason that an agent does not serve
 //! - `healing.rs`: the calls of `holdfast heal`
 //! - `restore.rs`: what waits after a restore of the masters
+//! - `rivals.rs`: the masters of another incarnation
 //! - `tokens.rs`: join tokens
 //! - `with_absence.rs`: the key `absence` of agents and volumes
 //! - `with_attributes.rs`: the key `attributes` of agents
@@ -10,6 +11,7 @@
 mod absence;
 mod healing;
 mod restore;
+mod rivals;
 mod tokens;
 mod with_absence;
 mod with_attributes;
@@ -20,6 +22,7 @@ use utoipa::ToSchema;
 pub use self::absence::*;
 pub use self::healing::*;
 pub use self::restore::*;
+pub use self::rivals::*;
 pub use self::tokens::*;
 pub use self::with_absence::*;
 pub use self::with_attributes::*;

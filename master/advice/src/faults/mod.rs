@@ -3,6 +3,7 @@
 //!
 //! - `absences.rs`: the agents that do not serve
 //! - `returns.rs`: the agents that were marked gone, and have called since
+//! - `rivals.rs`: the masters of other incarnations
 //! - `shortfalls.rs`: machines that have less than is reserved
 //! - `backups.rs`: the health of each instance's backups
 //! - `obstacles.rs`, `drains.rs`: the reasons for which jobs wait
@@ -21,6 +22,7 @@ pub(crate) mod frameworks;
 pub mod obstacles;
 pub(crate) mod outages;
 pub(crate) mod returns;
+pub(crate) mod rivals;
 pub(crate) mod shortfalls;
 pub(crate) mod splits;
 pub(crate) mod teams;

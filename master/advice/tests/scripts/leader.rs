@@ -51,6 +51,7 @@ impl World {
             registered: sessions.registered,
             usage: sessions.usage,
             are_deletions_paused: false,
+            rivals: Vec::new(),
             identity: MasterIdentity {
                 id: MasterId(1),
                 advertise,

@@ -1,12 +1,13 @@
-//! An operator's decisions after a restore or recovery of the masters.
+//! The decisions after a restore or recovery of the masters.
 
 use std::fmt;
 
-use resources::types::id::{AgentId, VolumeId};
+use agent_protocol::rivals::Side;
+use resources::types::id::{AgentId, Incarnation, VolumeId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
-/// A decision that lifts holds.
+/// A decision that lifts holds, or says which masters are the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreCommand {
     /// Make one copy of a volume the current one, and move the others to the trash.
@@ -22,6 +23,13 @@ pub enum RestoreCommand {
         /// services as unrelated although they have the same id.
         is_forced: bool,
     },
+    /// Record the leader's finding that the agents are with other masters.
+    Concede(Side),
+    /// Make these masters the cluster, whatever others run.
+    Claim {
+        /// The newest other incarnation that agents have reported.
+        rival: Option<Incarnation>,
+    },
 }
 
 impl fmt::Display for RestoreCommand {
@@ -32,6 +40,9 @@ impl fmt::Display for RestoreCommand {
             }
             Self::Finish { is_forced: false } => f.write_str("finish"),
             Self::Finish { is_forced: true } => f.write_str("finish by force"),
+            Self::Concede(side) => write!(f, "concede to {side}"),
+            Self::Claim { rival: None } => f.write_str("claim"),
+            Self::Claim { rival: Some(rival) } => write!(f, "claim from incarnation {rival}"),
         }
     }
 }

@@ -220,6 +220,7 @@ fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
             json!({"roles": ["ads"], "users": ["nobody"], "secret": "s".repeat(32)}),
         ),
         ("/api/v1/restore", json!({"finish": {}})),
+        ("/api/v1/restore/claim", json!({})),
         ("/api/v1/drains", json!({"agent_id": agent_id})),
         ("/api/v1/purges", json!({"role": "ads"})),
     ] {

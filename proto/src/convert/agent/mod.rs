@@ -40,6 +40,10 @@ pub const ACCEPTS_HEARTBEATS: &str = "holdfast-accepts-heartbeats";
 pub const MASTER_HOSTNAME: &str = "holdfast-hostname";
 /// The metadata key and HTTP header with the term of a master's leader.
 pub const TERM: &str = "holdfast-term";
+/// The response metadata with a master's `agent_protocol::rivals::Label`.
+pub const LABEL: &str = "holdfast-label";
+/// The request metadata with an `agent_protocol::rivals::Sighting`, as JSON.
+pub const SIGHTING: &str = "holdfast-sighting";
 /// The path on an agent's port at which a new leader announces itself.
 pub const LEADER_HINT_PATH: &str = "/leader-hint";
 /// The path on an agent's port at which a master asks it to connect back.
@@ -164,8 +168,12 @@ pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnv
         }
         MasterMessage::Ping => FromMaster::Ping(wire::Ping::default()),
         MasterMessage::Masters(masters) => {
-            FromMaster::Ping(wire::Ping { masters: masters.clone() })
+            FromMaster::Ping(wire::Ping { masters: masters.clone(), volumes: Vec::new() })
         }
+        MasterMessage::CheckVolumes(volumes) => FromMaster::Ping(wire::Ping {
+            masters: Vec::new(),
+            volumes: list_to_wire(volumes, Format::Post),
+        }),
         MasterMessage::Instruct(instruction) => tasks::instruction_to_wire(instruction),
         MasterMessage::Unregistered => FromMaster::Unregistered(wire::Unregistered {}),
         MasterMessage::Adopt { applied_seq, digest } => FromMaster::Adopt(wire::Adopt {
@@ -233,8 +241,11 @@ pub fn master_from_wire(
             MasterMessage::Position { term: Term(term), version }
         }
         FromMaster::SendTotal(wire::SendTotal {}) => MasterMessage::SendTotal,
-        FromMaster::Ping(wire::Ping { masters }) if masters.is_empty() => MasterMessage::Ping,
-        FromMaster::Ping(wire::Ping { masters }) => MasterMessage::Masters(masters),
+        FromMaster::Ping(wire::Ping { volumes, .. }) if !volumes.is_empty() => {
+            MasterMessage::CheckVolumes(list_from_wire("volumes", volumes)?)
+        }
+        FromMaster::Ping(wire::Ping { masters, .. }) if masters.is_empty() => MasterMessage::Ping,
+        FromMaster::Ping(wire::Ping { masters, .. }) => MasterMessage::Masters(masters),
         FromMaster::Unregistered(wire::Unregistered {}) => MasterMessage::Unregistered,
         FromMaster::Adopt(wire::Adopt { applied_seq, resources_digest }) => MasterMessage::Adopt {
             applied_seq: Seq(applied_seq),

@@ -284,7 +284,7 @@ impl Core {
                 Vec::new()
             }
             Event::SubscribeArrived { request_id, request: subscribe } => {
-                self.subscribe_arrived(request_id, subscribe)
+                self.subscribe_arrived(state, request_id, subscribe)
             }
             Event::SchedulerCallArrived { request_id, call } => {
                 self.scheduler_call_arrived(state, request_id, call, now)
@@ -296,7 +296,21 @@ impl Core {
             Event::InboxDrained => self.inbox_drained(state),
             Event::LevelSupported { level } => self.raise_level(state, level),
             Event::MastersKnown { addresses } => self.sessions.set_masters(addresses),
-            Event::Tick { .. } if self.active_term.is_none() => Vec::new(),
+            Event::Tick { .. } | Event::Sighted(_) | Event::LineageKnown { .. }
+                if self.active_term.is_none() =>
+            {
+                Vec::new()
+            }
+            Event::Sighted(sighting) => {
+                let wall = self.wall(now);
+                self.sessions.on_sighting(state, *sighting, now, wall)
+            }
+            Event::LineageKnown { has_departed_member } => {
+                Vec::from_iter(self.sessions.set_departed_member(state, has_departed_member))
+            }
+            // The state would reject all periodic work. The remaining agents and frameworks must
+            // look for the newer masters.
+            Event::Tick { .. } if state.is_left_behind() => self.quorum_lost(),
             Event::Tick { has_quorum: true } => self.on_tick(state, now),
             Event::Tick { has_quorum: false } => self.quorum_lost(),
         }

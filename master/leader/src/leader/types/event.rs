@@ -5,6 +5,7 @@ use std::fmt;
 
 use agent_protocol::backup::BackupReport;
 use agent_protocol::message::{AgentMessage, MasterMessage, Registration};
+use agent_protocol::rivals::{Side, Sighting};
 use agent_protocol::transfer::{Scheme, TransferReport};
 use agent_protocol::usage::UsageReport;
 use resources::cluster::capability::Features;
@@ -282,6 +283,13 @@ pub enum Event {
         /// `host:port`, in the order of the masters' ids.
         addresses: Vec<String>,
     },
+    /// An agent has met the masters of another incarnation.
+    Sighted(Box<Sighting>),
+    /// The leader's latest knowledge of members with another lineage.
+    LineageKnown {
+        /// Whether a member says that it was restored or recovered without this master.
+        has_departed_member: bool,
+    },
     /// The periodic timer fired.
     Tick {
         /// Whether a quorum answered within the longest election timeout.
@@ -355,4 +363,17 @@ pub struct SessionViews {
     pub are_deletions_paused: bool,
     /// The last contacts with silent agents.
     pub contacts: super::absence::LastContacts,
+    /// The other incarnations that agents have reported in this term.
+    pub rivals: Vec<Rival>,
+}
+
+/// The masters of another incarnation, as agents have reported them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rival {
+    /// Their incarnation and address.
+    pub side: Side,
+    /// Cluster time of the last report.
+    pub seen_at: Timestamp,
+    /// The agents that follow them.
+    pub agents: Trie<AgentId, ()>,
 }

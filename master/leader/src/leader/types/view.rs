@@ -18,7 +18,7 @@ use thiserror::Error;
 
 use crate::leader::types::absence::LastContacts;
 use crate::leader::types::confirmation::{Confirmation, Lapse};
-use crate::leader::types::event::SessionView;
+use crate::leader::types::event::{Rival, SessionView};
 use crate::state::{Agent, LeaderRecord, StateSnapshot, Task};
 
 /// The leadership as seen by the API layer.
@@ -101,6 +101,8 @@ pub struct View {
     pub usage: Trie<AgentId, UsageReport>,
     /// Whether this leader deletes nothing, because an agent was ahead of its log.
     pub are_deletions_paused: bool,
+    /// The other incarnations that agents have reported to this leader.
+    pub rivals: Vec<Rival>,
     /// The master that serves the read.
     pub identity: MasterIdentity,
     /// Wall time of the last election, for display.
@@ -163,6 +165,11 @@ impl View {
     #[must_use]
     pub fn is_connected(&self, agent_id: &AgentId) -> bool {
         self.sessions.contains_key(agent_id)
+    }
+    /// Returns whether the leader should announce itself to the agent.
+    #[must_use]
+    pub fn needs_hint(&self, agent: &Agent) -> bool {
+        !self.is_connected(&agent.id) && self.state.may_call(agent)
     }
     /// Returns whether the agent is connected and runs a release without containers and moves.
     #[must_use]

@@ -38,8 +38,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use agent_protocol::message::{AgentMessage, ExecutorExit};
+use agent_protocol::rivals::{Side, Sighting};
 use resources::task::{ExecutorName, StatusUpdate};
-use resources::types::id::{AgentId, ClusterId, LogIndex, MasterId, OperationId, Seq, Term};
+use resources::types::id::{
+    AgentId, ClusterId, Incarnation, LogIndex, MasterId, OperationId, Seq, Term,
+};
 use resources::types::time::Timestamp;
 
 use master_leader::allocator;
@@ -63,6 +66,19 @@ fn leader() {
         let mut runner = Runner::new();
         move |line: &str| runner.line(line)
     });
+}
+
+/// Parses `sighting WORK_DIRECTORY own=INCARNATION other=INCARNATION`.
+fn sighting(line: &Line<'_>) -> Sighting {
+    let side = |name| {
+        let number = line.number(name, 0);
+        Side { incarnation: Incarnation(number), address: format!("m{number}:5050") }
+    };
+    Sighting {
+        checkpoint_id: line.words[1].parse().unwrap(),
+        own: side("own"),
+        other: side("other"),
+    }
 }
 
 pub(crate) struct Runner {
@@ -109,6 +125,7 @@ impl Runner {
                 self.state.mark_restored();
                 return Vec::new();
             }
+            "label" => return vec![format!("{}", self.state.label().unwrap())],
             "offers" => {
                 let offers = self.core.outstanding_offers();
                 return offers.iter().map(|offer| format!("{offer}")).collect();
@@ -189,6 +206,8 @@ impl Runner {
             "masters" => Event::MastersKnown {
                 addresses: line.words[1..].iter().map(ToString::to_string).collect(),
             },
+            "sighting" => Event::Sighted(Box::new(sighting(line))),
+            "lineage" => Event::LineageKnown { has_departed_member: line.words[1] == "differs" },
             "barrier" => Event::BarrierEnded { passed: line.words[1] == "passed" },
             "tick" => {
                 self.now = self.now + Duration::from_secs(line.words[1].parse().unwrap());

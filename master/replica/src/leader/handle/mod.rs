@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use agent_protocol::rivals::{Label, Sighting};
 use futures::channel::mpsc::Receiver;
 use raft::Node;
 use resources::types::id::{
@@ -291,6 +292,18 @@ impl Handle {
         let session = NewSession { session_id, principal, address, sender, stream };
         self.shared.agents_inbox.send(Inbox::OpenSession(Box::new(session))).await.ok()?;
         Some(receiver)
+    }
+
+    /// Returns the description of these masters for agents, from the local state.
+    #[must_use]
+    pub fn label(&self) -> Option<Label> {
+        self.shared.node.read(|replica| replica.state().label())
+    }
+
+    /// Passes on an agent's report of another incarnation.
+    pub async fn report_sighting(&self, sighting: Sighting) {
+        // Sending fails only after the loop has exited.
+        drop(self.shared.agents_inbox.send(Inbox::Sighting(Box::new(sighting))).await);
     }
 
     /// Closes all streams, answers all calls and stops the loop. The Raft node keeps running.

@@ -34,7 +34,7 @@ impl Handle {
         self.catch_up(consistency).await?;
         let (applied, snapshot) = self.shared.node.state_snapshot();
         let term = self.shared.node.leadership().borrow().term();
-        let SessionViews { live, registered, usage, are_deletions_paused, contacts } =
+        let SessionViews { live, registered, usage, are_deletions_paused, contacts, rivals } =
             self.shared.sessions.borrow().clone();
         Ok(View {
             now: self.shared.clock.now().unwrap_or_else(|| snapshot.clock()),
@@ -46,6 +46,7 @@ impl Handle {
             registered,
             usage,
             are_deletions_paused,
+            rivals,
             contacts,
             wall: self.shared.wall.now(),
             agent_timeout: self.shared.agent_timeout,

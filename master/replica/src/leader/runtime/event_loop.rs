@@ -276,6 +276,8 @@ impl Leader {
         if self.core.term().is_some() {
             events.push(Event::Tick { has_quorum: self.has_quorum });
             events.push(Event::MastersKnown { addresses: self.master_addresses() });
+            let has_departed_member = self.node.has_member_of_other_lineage();
+            events.push(Event::LineageKnown { has_departed_member });
             events.extend(self.level_event());
         } else {
             self.start_term();

@@ -2,6 +2,7 @@
 //! jobs, closed streams and applied entries.
 
 use agent_protocol::message::AgentMessage;
+use agent_protocol::rivals::Sighting;
 use futures::channel::mpsc::Sender;
 use raft::AppliedBatch;
 use resources::operation::Operation;
@@ -36,6 +37,7 @@ pub(crate) enum Inbox {
     OpenSession(Box<NewSession>),
     AgentMessage(SessionId, Box<AgentMessage>),
     SessionEnded(SessionId),
+    Sighting(Box<Sighting>),
 }
 
 /// A stream that an agent opened.
@@ -92,6 +94,7 @@ impl Leader {
             Inbox::AgentMessage(session_id, message) => {
                 events.push(Event::AgentMessage { session_id, message: *message });
             }
+            Inbox::Sighting(sighting) => events.push(Event::Sighted(sighting)),
             Inbox::SessionEnded(session_id) => {
                 self.outboxes.close(session_id);
                 events.push(Event::SessionClosed { session_id });

@@ -60,6 +60,11 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let effects = match command {
             RestoreCommand::Keep { agent_id, volume } => self.keep_copy(now, agent_id, volume)?,
+            RestoreCommand::Concede(side) => {
+                self.concede(side);
+                Vec::new()
+            }
+            RestoreCommand::Claim { rival } => self.claim_agents(now, *rival),
             RestoreCommand::Finish { .. } if !self.is_restore_unfinished() => Vec::new(),
             RestoreCommand::Finish { is_forced } => {
                 // Stamps may have waited for an agent that is now skipped.

@@ -307,6 +307,12 @@ pub enum Rejection {
         /// Description of the violation.
         what: Message,
     },
+    /// The masters of another incarnation have the agents.
+    #[error("these masters are not the cluster: the agents follow the masters at {address}")]
+    NotTheCluster {
+        /// The public address of one of the other masters.
+        address: String,
+    },
 }
 
 fn blocked(operations: &[OperationId]) -> String {

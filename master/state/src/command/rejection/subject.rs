@@ -144,6 +144,7 @@ impl Rejection {
             Self::Framework { .. } | Self::TransactionSize { .. } => of(Invalid),
             Self::Drill { .. } | Self::Token { .. } | Self::Team { .. } => of(Conflict),
             Self::ClusterFormed { .. } | Self::Registration(_) => of(Conflict),
+            Self::NotTheCluster { .. } => of(Conflict),
             Self::PlanOutdated => of(Conflict).retryable(),
             Self::DuplicateOperation { .. } => of(Conflict).stored(),
             Self::KeyReused { .. } => of(Class::KeyReused),

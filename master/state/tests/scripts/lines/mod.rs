@@ -270,6 +270,10 @@ fn kind(line: &Line<'_>) -> CommandKind {
         },
         "raise" => CommandKind::RaiseLevel { level: word(1).parse().unwrap() },
         "finish-restore" => CommandKind::Restore(RestoreCommand::Finish { is_forced: false }),
+        "claim-agents" => {
+            let rival = line.words.get(1).map(|it| Incarnation(it.parse().unwrap()));
+            CommandKind::Restore(RestoreCommand::Claim { rival })
+        }
         "incarnation" => {
             CommandKind::NewIncarnation { incarnation: Incarnation(word(1).parse().unwrap()) }
         }

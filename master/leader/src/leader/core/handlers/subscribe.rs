@@ -21,12 +21,18 @@ use crate::state::frameworks::Framework;
 impl Core {
     pub(crate) fn subscribe_arrived(
         &mut self,
+        state: &State,
         request_id: RequestId,
         request: Box<SubscribeRequest>,
     ) -> Vec<Action> {
-        if self.term().is_none() {
+        // A rejection by masters that were left behind would be an ERROR, which ends a framework.
+        let failure = match self.term() {
+            None => Some(ProposeFailure::NotLeader),
+            Some(_) => state.is_left_behind().then_some(ProposeFailure::NoLeader),
+        };
+        if let Some(failure) = failure {
             self.counts.messages.dropped += 1;
-            let error = SchedulerError::Propose(ProposeFailure::NotLeader);
+            let error = SchedulerError::Propose(failure);
             return vec![
                 Action::AnswerScheduler(request_id, Err(error)),
                 Action::EndStream(request.stream_id),

@@ -2,12 +2,12 @@
 //! proposes them again at the next tick with a quorum if they fail. A failed proposal may still
 //! commit, so each must be safe to apply twice.
 
-use resources::types::id::Incarnation;
 use resources::types::time::Timestamp;
 
 use crate::leader::core::Core;
 use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::State;
+use crate::state::agents::standing::incarnation_after;
 use crate::state::cluster::rules::Rule;
 use crate::state::cluster::weights::WeightUpdate;
 use crate::state::command::CommandKind;
@@ -46,11 +46,9 @@ impl Core {
     }
 }
 
-/// Proposes a new incarnation if the cluster was restored; agents cannot register until then. The
-/// number derives from wall time because the same backup may be restored twice.
+/// Proposes a new incarnation if the cluster was restored; agents cannot register until then.
 fn new_incarnation(state: &State, wall: Timestamp) -> Option<Proposal> {
-    let by_time = wall.since(Timestamp::default()).as_secs();
-    let next = state.incarnation().0.saturating_add(1).max(by_time);
-    let kind = Box::new(CommandKind::NewIncarnation { incarnation: Incarnation(next) });
+    let incarnation = incarnation_after(state.incarnation(), wall);
+    let kind = Box::new(CommandKind::NewIncarnation { incarnation });
     state.is_restored().then_some(Proposal::Command { principal: None, source: None, kind })
 }

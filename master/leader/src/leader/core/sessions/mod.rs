@@ -3,6 +3,7 @@
 //!
 //! - `registration.rs`: fencing and registration of a new session
 //! - `rollback.rs`: agents that are ahead of masters that went back in time
+//! - `rivals.rs`: agents that have met the masters of another incarnation
 //! - `duplicates.rs`: two processes with the same work directory
 //! - `backoff.rs`: retry delays for rejected registrations
 //! - `pings.rs`: health checks
@@ -18,6 +19,7 @@ mod heartbeats;
 mod pings;
 mod registration;
 mod reports;
+mod rivals;
 mod rollback;
 mod round_trips;
 mod stamping;
@@ -39,6 +41,7 @@ use self::duplicates::{Peer, Probe};
 use self::heartbeats::Deadlines;
 pub use self::pings::Pings;
 use self::reports::Reports;
+use self::rivals::Witnesses;
 use self::rollback::{Position, TermCheck};
 pub(crate) use self::round_trips::{RoundTrip, RoundTripState};
 use self::stamping::stamped_messages;
@@ -76,6 +79,7 @@ pub(crate) struct Sessions {
     /// The masters' public addresses, as last sent to the agents.
     masters: Vec<String>,
     term_check: TermCheck,
+    witnesses: Witnesses,
 }
 
 /// The part of an agent message that the core still has to handle.
@@ -153,6 +157,7 @@ impl Sessions {
             retry_schedule: RetrySchedule::new(),
             masters: Vec::new(),
             term_check: TermCheck::Unchecked,
+            witnesses: Witnesses::default(),
         }
     }
 
@@ -239,6 +244,8 @@ impl Sessions {
         self.views.registered = Trie::default();
         self.views.contacts.closed = Trie::default();
         self.views.are_deletions_paused = false;
+        self.views.rivals.clear();
+        self.witnesses = Witnesses::default();
         self.deadlines = Deadlines::default();
         self.revision += 1;
     }

@@ -51,14 +51,14 @@ impl Sessions {
         };
         let later = registration.fence.as_ref().filter(is_later).map(|fence| fence.term);
         session.position = Position::new(term, later, &registration);
-        if let Some(later) = later.filter(|it| !self.admits_later_term(state, *it)) {
-            return self.reject_later_term(id, term, later);
-        }
         if state.is_restored() {
             // The agent may be ahead of the restored log, so the new incarnation must be applied
             // first.
             let reason = "the cluster was restored and begins a new incarnation".to_owned();
             return self.reject(id, reason, RetryAdvice::LATER);
+        }
+        if let Err(rejection) = state.check_admits(&registration) {
+            return self.reject(id, rejection.to_string(), RetryAdvice::LATER);
         }
         if let Err(reason) = prepare_import(state, &mut registration) {
             return self.reject(id, reason.to_owned(), RetryAdvice::after(RETRY_AFTER));
@@ -74,6 +74,11 @@ impl Sessions {
             ControlFlow::Break(actions) => return actions,
             ControlFlow::Continue(actions) => actions,
         };
+        // This follows the check for duplicates, because the term of a clone proves nothing.
+        if let Some(later) = later.filter(|it| !self.admits_later_term(state, *it)) {
+            actions.extend(self.reject_later_term(id, term, later));
+            return actions;
+        }
         actions.extend(self.take_over(id, peer));
         actions.extend(self.note_evidence(state, term, &mut registration));
         drop_needless_stamps(state, &mut registration);
@@ -239,6 +244,7 @@ impl Sessions {
             address: session.address.clone(),
         };
         self.by_ping_time.insert((now, id));
+        self.forget_defection(&agent_id);
         self.await_heartbeat(&agent_id, view.features, now);
         self.views.live.insert(agent_id.clone(), view);
         self.liveness_changes.insert(agent_id.clone(), None);

@@ -51,6 +51,7 @@ fn view_of(state: &State) -> View {
         registered: Trie::default(),
         usage: Trie::default(),
         are_deletions_paused: false,
+        rivals: Vec::new(),
         wall: state.clock(),
         agent_timeout: std::time::Duration::from_secs(75),
         contacts: Default::default(),

@@ -12,6 +12,8 @@ use super::Rejection;
 use crate::command::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::values::{SafeguardKind, TaskName};
 
+const IN_USE_HINT: &str = "Wait until the tasks that use it have ended, or kill them";
+
 impl Rejection {
     /// Returns the rejected object, such as `agent c-S0` or `volume ads/v1 on agent c-S0`.
     #[must_use]
@@ -44,6 +46,7 @@ impl Rejection {
             Self::PlanOutdated | Self::TransactionSize { .. } => "transaction".to_owned(),
             Self::ClusterFormed { cluster_id } => format!("cluster {cluster_id}"),
             Self::Registration(_) => "registration".to_owned(),
+            Self::NotTheCluster { .. } => "the masters".to_owned(),
             Self::Fault { index, .. } => format!("log entry {index}"),
             Self::UnknownAgent { agent_id }
             | Self::Invalid { agent_id, .. }
@@ -97,7 +100,7 @@ impl Rejection {
             Self::ClusterFormed { .. } => vec!["a cluster without an id".to_owned()],
             Self::NeverIssued { upto, .. } => vec![format!("order {upto}")],
             Self::Registration(refusal) => refusal.wanted().into_iter().collect(),
-            Self::Fault { .. } | Self::Member { .. } => Vec::new(),
+            Self::Fault { .. } | Self::Member { .. } | Self::NotTheCluster { .. } => Vec::new(),
         }
     }
 
@@ -144,6 +147,7 @@ impl Rejection {
             | Self::Diverged { .. }
             | Self::DuplicateOperation { .. }
             | Self::Member { .. }
+            | Self::NotTheCluster { .. }
             | Self::PlanOutdated
             | Self::Fault { .. } => Vec::new(),
         }
@@ -188,6 +192,7 @@ impl Rejection {
             | Self::ClusterFormed { .. }
             | Self::NeverIssued { .. }
             | Self::Registration(_)
+            | Self::NotTheCluster { .. }
             | Self::PlanOutdated
             | Self::Fault { .. } => Vec::new(),
         }
@@ -220,9 +225,7 @@ impl Rejection {
             Self::Insufficient { tasks, .. } if !tasks.is_empty() => {
                 "Wait until the blocking tasks have ended, or kill them"
             }
-            Self::VolumesInUse { .. } => {
-                "Wait until the tasks that use it have ended, or kill them"
-            }
+            Self::VolumesInUse { .. } => IN_USE_HINT,
             Self::VolumesGuarded { guard, .. } => safeguard_hint(*guard),
             Self::Framework { refusal, .. } => refusal.hint(),
             Self::Quota { refusal, .. } => refusal.hint(),
@@ -259,6 +262,7 @@ impl Rejection {
             }
             Self::TooLarge { .. } => "Split the request",
             Self::TransactionSize { .. } => "Split the transaction",
+            Self::NotTheCluster { .. } => "Use the other masters, and see `holdfast doctor`",
             Self::ClusterFormed { .. } => "No action is needed",
             Self::NeverIssued { .. } => "Check the alarms: the masters may have lost data",
             Self::Registration(refusal) => refusal.hint(),
