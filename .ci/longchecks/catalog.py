@@ -155,6 +155,7 @@ CHECKS = [
     ),
     *simulation(1, 1000),
     *simulation(1, 1000, is_moves=True),
+    *simulation(200_000, 500),
     *simulation(300_000, 100),
     *simulation(1_000_000, 1000),
     *simulation(2_000_000, 200),

@@ -145,6 +145,17 @@ pub(crate) enum LivenessScenario {
     SlowLinks { round_trip_ms: u64 },
 }
 
+/// The masters that run beside those with the agents.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rivals {
+    /// A restored copy.
+    Copy,
+    /// Those that a recovery or a restore has left behind.
+    Former,
+}
+
+/// The first seed in which two incarnations of the cluster run at once.
+pub(crate) const FIRST_RIVAL_SEED: u64 = 200_000;
 /// The first seed in which a service runs on declared volumes.
 pub(crate) const FIRST_BORROWER_SEED: u64 = 300_000;
 /// The first seed in which all masters go back to copies of their disks.
@@ -169,6 +180,8 @@ pub(crate) struct FaultProfile {
     pub(crate) is_degraded: bool,
     /// Whether the scenario of `world/rollback.rs` runs instead of the faults.
     pub(crate) has_rollback: bool,
+    /// Set if the scenario of `world/rivals/` does.
+    pub(crate) rivals: Option<Rivals>,
     /// Whether some volume creations fail for lack of disk space.
     pub(crate) is_low_on_disk: bool,
     /// Set in the scenario of routine operations, which lasts until its operator is done.
@@ -223,6 +236,7 @@ impl FaultProfile {
             scenario: None,
             is_degraded: false,
             has_rollback: false,
+            rivals: None,
             routine: None,
             is_low_on_disk: random.random_bool(0.5)
                 || matches!(trigger, Some(FaultTrigger::FailureReport)),
@@ -232,6 +246,9 @@ impl FaultProfile {
         }
         if seed >= FIRST_ROLLBACK_SEED {
             return Self { has_rollback: true, is_low_on_disk: false, ..profile };
+        }
+        if (FIRST_RIVAL_SEED..FIRST_BORROWER_SEED).contains(&seed) {
+            return profile.with_rivals(&mut random, seed);
         }
         // Some faults last longer than a master keeps a request waiting for a quorum.
         if random.random_ratio(1, 16) {
@@ -271,6 +288,17 @@ impl FaultProfile {
         self.size.has_administrator = seed % 20 == 19;
         if seed % 20 == 8 || std::env::var_os("SIM_DRILLS").is_some() {
             self.size.drillers = 2;
+        }
+    }
+
+    /// The scenario has faults of its own. It needs four agents to split them evenly.
+    fn with_rivals(self, random: &mut StdRng, seed: u64) -> Self {
+        Self {
+            size: ClusterSize { agents: random.random_range(1..=4), ..self.size },
+            rivals: Some(if seed.is_multiple_of(2) { Rivals::Copy } else { Rivals::Former }),
+            faults: Vec::new(),
+            trigger: None,
+            ..self
         }
     }
 
@@ -333,6 +361,7 @@ impl FaultProfile {
             scenario: None,
             is_degraded: false,
             has_rollback: false,
+            rivals: None,
             is_low_on_disk: random.random_ratio(1, 5),
             routine: Some(routine::Parameters {
                 members,

@@ -10,8 +10,8 @@
 //! 1,000,000 on they run the scenario of routine operations, with backups from 2,000,000 on,
 //! with lost machines and disks from 4,000,000 on, with a replicated database from 5,000,000 on,
 //! with machines that return from 6,000,000 on, and with `holdfast heal` from 7,000,000 on.
-//! Seeds from 300,000 on run a service on declared volumes, and those from 400,000 to 499,999 roll
-//! all masters back.
+//! Seeds from 200,000 on run two incarnations of the cluster at once, those from 300,000 on run a
+//! service on declared volumes, and those from 400,000 to 499,999 roll all masters back.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection
@@ -135,6 +135,14 @@ fn rollbacks() {
     let runs = seeds::run((0..4).map(|it| fault_profile::FIRST_ROLLBACK_SEED + it), 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &world::rollback::REQUIRED);
+}
+
+/// Runs a seed with a copy beside the live masters, and one in which the former masters return.
+#[test]
+fn rivals() {
+    let runs = seeds::run([0, 1].map(|it| fault_profile::FIRST_RIVAL_SEED + it), 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &world::rivals::REQUIRED);
 }
 
 /// Runs two seeds in which a service uses the volumes of spread reservations.

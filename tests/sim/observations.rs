@@ -155,6 +155,11 @@ impl Observations {
         }
     }
 
+    /// Returns the last fence that an agent has stored.
+    pub(crate) fn fence(&self, agent: u64) -> Option<&Fence> {
+        self.agents.get(&agent)?.fence.as_ref()
+    }
+
     /// Checks that an agent's fence never decreases, even across a power cut. Two leaders that
     /// could both send orders would assign the same sequence numbers.
     fn fence_never_decreases(&mut self, agent: u64, fence: Fence) -> Result<(), Violation> {

@@ -45,6 +45,7 @@ pub(crate) struct Machine {
     pub(crate) processes: Arc<ProcessTable>,
     pub(crate) refused_addresses: RefusedAddresses,
     pub(crate) observations: Arc<Mutex<Observations>>,
+    pub(crate) takes_hints: bool,
 }
 
 #[derive(Parser)]
@@ -79,6 +80,7 @@ impl Machine {
         let opened =
             SimulatedMachine::open(self.volume_dirs.seed(), self.file(), volume_dirs, processes);
         let machine = match opened {
+            Ok(machine) if self.takes_hints => machine.with_hints(super::hints::receive().await),
             Ok(machine) => machine,
             Err(_) if self.disk.is_off() => return std::future::pending().await,
             Err(reason) => return Err(format!("agent {}: {reason}", self.id).into()),

@@ -61,6 +61,8 @@ pub(crate) struct Machine {
     pub(crate) has_losses: bool,
     /// Whether an agent's timeout spans elections, as in new clusters.
     pub(crate) spans_elections: bool,
+    /// Whether leaders call the agents, and the spare machine runs a cluster of its own.
+    pub(crate) has_rivals: bool,
 }
 
 pub(crate) fn name(id: u64) -> String {
@@ -89,10 +91,12 @@ struct CommandLine {
 }
 
 /// Builds the configuration from real command-line flags.
-fn config(id: u64, size: u64) -> master::Config {
+fn config(id: u64, size: u64, has_rivals: bool) -> master::Config {
     let peers: Vec<String> = (1..=size).map(|id| format!("{id}={}", peer_address(id))).collect();
     let members = if id <= size {
         format!("--peers={}", peers.join(","))
+    } else if has_rivals {
+        format!("--peers={id}={}", peer_address(id))
     } else {
         format!("--join={}", public_address(1))
     };
@@ -146,7 +150,7 @@ impl Machine {
         let skew = self.skew.clone();
         let wall = WallClock::new(move || wall_time(skew.load(Ordering::Relaxed)));
         let world = World { environment, limits: limits(), wall };
-        let mut config = config(self.id, size);
+        let mut config = config(self.id, size, self.has_rivals);
         if self.has_losses {
             config.agent_reregister_timeout = Duration::from_secs(4);
         }
@@ -170,6 +174,9 @@ impl Machine {
     async fn serve(self, master: Arc<Master>, network: Arc<dyn Network>) -> turmoil::Result {
         let running = RunningMaster { master: master.clone(), runtime: Handle::current() };
         self.masters.lock().insert(self.id, running);
+        if self.has_rivals {
+            tokio::spawn(super::hints::send(master.clone()));
+        }
         let listener = network.listen(&format!("0.0.0.0:{PORT}")).await?;
         let peer = SocketAddr::from(([10, 0, 0, 1], 1));
         loop {

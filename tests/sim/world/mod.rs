@@ -10,6 +10,7 @@
 //! - `power.rs`: power cuts, kills and restarts
 //! - `restored.rs`: agents that start with an old disk copy
 //! - `rollback.rs`: masters that all start with old disk copies
+//! - `rivals/`: a restored copy beside the live masters, and former masters that return
 //! - `members.rs`: replacement of a master
 //! - `routine.rs`: the loop of routine operations, and restores of the masters
 
@@ -21,6 +22,7 @@ mod liveness;
 mod members;
 mod power;
 mod restored;
+pub(crate) mod rivals;
 pub(crate) mod rollback;
 mod routine;
 mod triggered_faults;
@@ -53,7 +55,7 @@ use crate::clients::scheduler::Scheduler;
 use crate::clients::services::ServiceOperator;
 use crate::clients::{administrator, leadership_probe, operator};
 use crate::clients::{borrower, declarer};
-use crate::fault_profile::{ClusterSize, Fault, FaultProfile};
+use crate::fault_profile::{ClusterSize, Fault, FaultProfile, Rivals};
 use crate::nodes::agent::VolumeDirs;
 use crate::nodes::master::Masters;
 use crate::nodes::processes::ProcessTable;
@@ -120,6 +122,7 @@ impl World {
                 is_enabled: Arc::new((id <= size.masters).into()),
                 has_losses: seed >= FIRST_LOSS_SEED,
                 spans_elections: seed >= FIRST_ABSENCE_SEED && !seed.is_multiple_of(4),
+                has_rivals: profile.rivals.is_some(),
             };
             masters.insert(id, machine.clone());
             sim.host(master::name(id), move || machine.clone().run(size.masters));
@@ -142,7 +145,7 @@ impl World {
             let client =
                 RoutineOperator::new(random.random(), parameters, shared.clone(), running.clone());
             sim.client(operator::MACHINE, client.run());
-        } else if !profile.has_rollback {
+        } else if !profile.has_rollback && profile.rivals.is_none() {
             clients(&mut sim, &mut random, size, &shared, &running);
         }
         Self {
@@ -182,6 +185,9 @@ impl World {
     /// Runs the fault phase, heals all faults, and checks that the cluster recovers.
     pub(crate) fn run(&mut self) -> Result<(), Violation> {
         self.form_cluster()?;
+        if let Some(scenario) = self.profile.rivals {
+            return self.run_rivals(scenario == Rivals::Copy).inspect_err(|_| self.trace_status());
+        }
         if self.profile.has_rollback {
             return self.run_rollback().inspect_err(|_| self.trace_status());
         }
@@ -233,15 +239,21 @@ impl World {
         Ok(())
     }
 
-    /// Advances one step and checks the invariants. Returns whether all clients have finished.
-    fn tick(&mut self) -> Result<bool, Violation> {
+    /// Advances one step, and checks what the hosts have reported. Returns whether all clients have
+    /// finished.
+    fn step_hosts(&mut self) -> Result<bool, Violation> {
         let clients_done = self.sim.step().map_err(|error| error.to_string())?;
         let events = std::mem::take(&mut self.observations.lock().events);
         self.trace.extend(events.iter().map(|it| format!("{:?} {it}", self.sim.elapsed())));
         if let Some(violation) = self.observations.lock().violation.take() {
             return Err(violation);
         }
-        self.no_master_exits()?;
+        self.no_master_exits().map(|()| clients_done)
+    }
+
+    /// Like `step_hosts`, and checks the invariants.
+    fn tick(&mut self) -> Result<bool, Violation> {
+        let clients_done = self.step_hosts()?;
         let (running, mut observations) = (self.running.lock(), self.observations.lock());
         self.checker.check(&running, &observations, self.sim.elapsed())?;
         if let Some(routine) = &mut observations.routine {
@@ -434,7 +446,8 @@ fn agents(
     refused_addresses: &RefusedAddresses,
     observations: &Arc<Mutex<Observations>>,
 ) -> BTreeMap<u64, agent::Machine> {
-    let spares = u64::from(profile.routine.is_none());
+    let takes_hints = profile.rivals.is_some();
+    let spares = u64::from(profile.routine.is_none() && !takes_hints);
     let (masters, is_low_on_disk) = (profile.size.masters + spares, profile.is_low_on_disk);
     let machines = (1..=profile.size.agents).map(|id| {
         let disk = SimDisk::default();
@@ -449,8 +462,15 @@ fn agents(
             random.random(),
         ));
         let (refused_addresses, observations) = (refused_addresses.clone(), observations.clone());
-        let machine =
-            agent::Machine { id, disk, volume_dirs, processes, refused_addresses, observations };
+        let machine = agent::Machine {
+            id,
+            disk,
+            volume_dirs,
+            processes,
+            refused_addresses,
+            observations,
+            takes_hints,
+        };
         let host = machine.clone();
         sim.host(agent::name(id), move || host.clone().run(masters));
         (id, machine)
@@ -461,11 +481,8 @@ fn agents(
 /// Builds the simulated clock and network for `seed`.
 fn simulator(seed: u64, profile: &FaultProfile) -> Sim<'static> {
     // Routine operations and stalls take hundreds of milliseconds, so longer steps suffice.
-    let step_ms = if profile.routine.is_some() || profile.is_degraded || profile.has_rollback {
-        10
-    } else {
-        1
-    };
+    let has_scenario = profile.routine.is_some() || profile.rivals.is_some();
+    let step_ms = if has_scenario || profile.is_degraded || profile.has_rollback { 10 } else { 1 };
     turmoil::Builder::new()
         .rng_seed(seed)
         .simulation_duration(Duration::from_secs(3_600))

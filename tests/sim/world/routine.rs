@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -132,7 +133,7 @@ impl World {
             let seed = self.random.random();
             // The restore uses real files and threads, so it needs a runtime of its own.
             let files = std::thread::scope(|scope| {
-                scope.spawn(|| restored_files(backup, id, size, seed)).join().unwrap()
+                scope.spawn(|| restored_files(backup, id, 1..=size, seed)).join().unwrap()
             });
             self.masters[&id].disk.restore_image(files);
         }
@@ -142,16 +143,27 @@ impl World {
 }
 
 /// Does what `holdfast snapshot restore` does, and returns the files of the work directory.
-fn restored_files(backup: &[u8], id: u64, size: u64, seed: u64) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn restored_files(
+    backup: &[u8],
+    id: u64,
+    ids: RangeInclusive<u64>,
+    seed: u64,
+) -> BTreeMap<PathBuf, Vec<u8>> {
     let _seed_guard = SeedGuard::new(seed);
     let dir = tempfile::tempdir().unwrap();
     let (file, work_dir) = (dir.path().join("backup"), dir.path().join("master"));
     fs::write(&file, backup).unwrap();
-    let peers = (1..=size).map(|id| (MasterId(id), master::peer_address(id))).collect();
+    let peers = ids.map(|id| (MasterId(id), master::peer_address(id))).collect();
     let restore = Backup::read(&file).unwrap().restore(MasterId(id), peers, work_dir.clone());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(restore).unwrap();
-    let files = fs::read_dir(work_dir).unwrap().map(Result::unwrap);
+    read_work_dir(&work_dir)
+}
+
+/// Returns a real directory's files as those of a simulated master.
+pub(super) fn read_work_dir(work_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let files =
+        fs::read_dir(work_dir).unwrap().map(Result::unwrap).filter(|it| it.path().is_file());
     files
         .map(|it| (Path::new("master").join(it.file_name()), fs::read(it.path()).unwrap()))
         .collect()
