@@ -457,6 +457,9 @@ pub enum MasterMessage {
     /// A ping that also lists the public addresses of all masters. Sent after the welcome and
     /// whenever the list changes.
     Masters(Vec<String>),
+    /// A ping before which the agent checks these volumes. If one has become unavailable, it
+    /// registers again instead of answering. An agent of 0.6.0 only answers.
+    CheckVolumes(Vec<Resource>),
 }
 
 /// The action that a rejected agent takes.

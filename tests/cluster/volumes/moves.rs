@@ -154,6 +154,19 @@ async fn a_volume_moves_with_its_tree_and_its_reservation_and_moves_back() {
 }
 
 #[tokio::test]
+async fn a_move_back_from_a_directory_that_has_just_gone_keeps_the_old_copy() {
+    let setup = Setup::new(DevCluster::start(1, 2), 1).await;
+    let Setup { cli, copies: [_, target], .. } = &setup;
+    cli.text("volume move v1 --to S1 --wait");
+    fs::remove_dir_all(target).unwrap();
+
+    assert!(!cli.run("volume move v1 --to S0").status.success());
+    setup.wait_for("/api/v1/volumes", |all| all[1]["unavailable"] == true).await;
+    assert_eq!(cli.json("move list").as_array().unwrap().len(), 1);
+    setup.assert_data_on(0);
+}
+
+#[tokio::test]
 async fn neither_copy_can_be_used_during_a_move_and_a_cancel_undoes_it() {
     let setup = Setup::new(DevCluster::start(1, 2), 16).await;
     let Setup { dev, cli, .. } = &setup;

@@ -114,6 +114,7 @@ fn message_line(f: &mut fmt::Formatter<'_>, message: &MasterMessage) -> fmt::Res
         MasterMessage::SendTotal => f.write_str("SendTotal"),
         MasterMessage::Position { term, version } => write!(f, "Position {term}/{version}"),
         MasterMessage::Ping => f.write_str("Ping"),
+        MasterMessage::CheckVolumes(volumes) => write!(f, "CheckVolumes {}", volumes.len()),
         MasterMessage::Masters(addresses) => write!(f, "Masters {}", addresses.join(",")),
         MasterMessage::Instruct(instruction) => write!(f, "Instruct {instruction}"),
         MasterMessage::Unregistered => f.write_str("Unregistered"),

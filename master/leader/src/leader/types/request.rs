@@ -190,8 +190,8 @@ pub enum ProposeFailure {
     /// Nothing was proposed: a move back would destroy the old copy on its target, and its source
     /// has not answered a ping.
     #[error(
-        "agent {agent_id} does not answer, so the move was not started: it would first destroy \
-         the old copy on its target, which may be the last one"
+        "agent {agent_id} has not confirmed its copy, so the move was not started: it would first \
+         destroy the old copy on its target, which may be the last one"
     )]
     SourceSilent {
         /// The source of the move.

@@ -389,7 +389,7 @@ impl From<ProposeFailure> for ApiError {
                 status: StatusCode::CONFLICT,
                 reason: ErrorReason::AgentUnreachable,
                 text: text::capitalize(&failure.to_string()),
-                hint: "Try again when the agent is back. If its machine is lost, run \
+                hint: "Try again when the agent is back. If its machine or disk is lost, run \
                        `holdfast doctor` for the way back to the old copy",
                 agent_id: Some(agent_id.clone()),
             },

@@ -1,8 +1,10 @@
-//! Holds the start of a move back until its source has answered a ping.
+//! Holds the start of a move back until its source has checked its volumes.
 //!
 //! Such a move destroys the old copy on its target first, because both copies have the same id. If
-//! the source has just died, that is the only copy on a working machine, and the move cannot end.
+//! the source or its disk has just failed, that is the only usable copy, and the move cannot end.
 
+use agent_protocol::message::MasterMessage;
+use resources::resource::Resource;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
@@ -34,13 +36,14 @@ impl Core {
         request: Box<Request>,
         now: Timestamp,
     ) -> Action {
-        let Some(source) = source_of_move_back(state, &request).cloned() else {
+        let Some((source, volumes)) = source_of_move_back(state, &request) else {
             return Action::Propose(Origin::Call(call_id), Proposal::Request(request));
         };
         if self.held_moves.len() >= HELD_MAX {
             return refuse(call_id, ProposeFailure::Overloaded { retry_after: RETRY_AFTER });
         }
-        let Some((round_trip, ping)) = self.sessions.start_round_trip(&source, now) else {
+        let check = MasterMessage::CheckVolumes(volumes);
+        let Some((round_trip, ping)) = self.sessions.start_round_trip(&source, check, now) else {
             return refuse(call_id, ProposeFailure::SourceSilent { agent_id: source });
         };
         self.held_moves.push(HeldMove { call_id, request, source, round_trip });
@@ -70,15 +73,19 @@ impl Core {
     }
 }
 
-/// Returns the source of the move that a call starts, if that move destroys a copy on its target.
-fn source_of_move_back<'a>(state: &State, request: &'a Request) -> Option<&'a AgentId> {
+/// Returns the source and the volumes of the move that a call starts, if that move destroys a copy
+/// on its target.
+fn source_of_move_back(state: &State, request: &Request) -> Option<(AgentId, Vec<Resource>)> {
     let Mutation::Admin(CommandKind::Move(
         MoveCommand::Start(wanted) | MoveCommand::Drain(_, DrainAction::Move(wanted)),
     )) = &request.kind
     else {
         return None;
     };
-    (!state.copies_lost_by_move(wanted).is_empty()).then_some(&wanted.source)
+    state.copies_lost_by_move(wanted).first()?;
+    let mut volumes = state.agent(&wanted.source)?.resources_to_move(&wanted.subject);
+    volumes.retain(Resource::is_persistent_volume);
+    Some((wanted.source.clone(), volumes))
 }
 
 fn refuse(call_id: CallId, failure: ProposeFailure) -> Action {

@@ -37,12 +37,13 @@ impl Sessions {
     pub(crate) fn start_round_trip(
         &mut self,
         agent_id: &AgentId,
+        ping: MasterMessage,
         now: Timestamp,
     ) -> Option<(RoundTrip, Action)> {
         let session_id = *self.live.get(agent_id)?;
         let live = self.by_id.get_mut(&session_id)?.live.as_mut()?;
         (live.pongs_received >= live.overdue_ping).then(|| {
-            let action = live.ping(session_id, MasterMessage::Ping);
+            let action = live.ping(session_id, ping);
             (RoundTrip { session_id, ping: live.pings_sent, deadline: now + TIMEOUT }, action)
         })
     }
