@@ -196,9 +196,15 @@ impl State {
     ) -> Option<Vec<Effect>> {
         let (agent, key) = (self.agent(&record.agent_id)?, (volume_name(volume)?, record.seq));
         let Destroyed { tag, ending, .. } = agent.ownership.tags.destroyed.get(&key)?;
+        // An instance that has gone on with a later volume, even on this agent, misses nothing.
+        let is_replaced = || {
+            let mut later = self.copies_of_instance(volume).into_iter().flatten();
+            later.any(|(holder, it)| self.copy_state(holder, it) == CopyState::Current)
+        };
         match ending {
             Ending::Lost(creator)
-                if !self.is_discarded_by_service(agent, volume)
+                if !is_replaced()
+                    && !self.is_discarded_by_service(agent, volume)
                     && !self.has_instance_left(agent, volume) =>
             {
                 let loss =

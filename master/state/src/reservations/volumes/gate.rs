@@ -88,13 +88,13 @@ impl State {
         }
         let mut others = self.record_of(agent, copy).copies;
         others.retain(|it| it.has_all_data() && (it.agent.id != agent.id || it.volume != copy));
+        // A declared volume stays current after its instance has left it, but gets no later write.
+        others.retain(|it| it.replaced_at.is_none() || it.replaced_at > own.replaced_at);
         let is_kept = |it: &VolumeCopy<'_>| !self.recorded_state(it.agent, it.volume).is_given_up();
         if others.iter().any(is_kept) {
             others.retain(is_kept);
-        } else {
-            others.retain(|it| {
-                own.replaced_at.is_some_and(|at| it.replaced_at.is_none_or(|it| it > at))
-            });
+        } else if own.replaced_at.is_none() {
+            others.clear();
         }
         others
     }

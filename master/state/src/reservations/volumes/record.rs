@@ -1,6 +1,7 @@
 //! Joins the copies of a volume, its loss and its user into one record.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use resources::resource::Resource;
 use resources::types::id::{FrameworkId, VolumeUid};
@@ -111,6 +112,22 @@ impl State {
             Some(self.record_of(agent, agent.total.find_volume(&role, &id)?))
         })?;
         Some(VolumeRecord { volume: found.copies.first()?.volume, ..found })
+    }
+
+    /// Returns the copies of each volume that has several current ones, as after an operator has
+    /// taken a returned copy out of the trash. Visits every volume.
+    pub fn diverged_copies(&self) -> impl Iterator<Item = Vec<VolumeCopy<'_>>> {
+        let mut by_uid = BTreeMap::<_, Vec<_>>::new();
+        for agent in self.agents() {
+            for ((role, id), tag) in agent.ownership.tags.iter() {
+                let volume = tag.history().is_copied.then(|| agent.total.find_volume(&role, &id));
+                let copy = volume.flatten().map(|it| self.copy_of(agent, it)).filter(|it| {
+                    it.state == CopyState::Current && it.replaced_at.is_none() && it.has_all_data()
+                });
+                copy.into_iter().for_each(|it| by_uid.entry(tag.uid).or_default().push(it));
+            }
+        }
+        by_uid.into_values().filter(|it| it.len() > 1)
     }
 
     /// Describes one of an agent's copies.

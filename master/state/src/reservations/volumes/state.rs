@@ -76,6 +76,7 @@ impl Agent {
             other => other.is_some(),
         };
         let trashed = Safeguard::Trashed { until: now + CENTURY, principal: None, was_protected };
+        self.edit_history(&name, |it| it.is_copied = true);
         self.ownership.safeguards.insert_mut(name, trashed);
     }
 }
