@@ -11,7 +11,7 @@ use resources::resource::Resource;
 use resources::resource::stable_id::reservation_id;
 use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;
-use schema::{Action, Remedy, RemedyTopic};
+use schema::{Action, Remedy, RemedyTopic, Step};
 
 use super::REMEDIES_MAX;
 use crate::facts::Facts;
@@ -33,7 +33,9 @@ fn replaced_volumes(facts: &Facts<'_>) -> Vec<Remedy> {
         for agent in state.agents() {
             let named = agent.total.volumes_starting_with(&service.definition.role, &prefix);
             let visible = named.filter(|it| is_borrowed(it) && facts.viewer.can_view(it));
-            found.extend(visible.filter_map(|it| replaced_volume(state, agent, it)));
+            found.extend(visible.filter_map(|it| {
+                replaced_volume(state, agent, it).or_else(|| blocking_copy(state, agent, it))
+            }));
         }
     }
     found.truncate(REMEDIES_MAX);
@@ -63,6 +65,28 @@ fn replaced_volume(state: &State, agent: &Agent, volume: &Resource) -> Option<Re
     ];
     let detail =
         format!("{instance} has left volume {old} for {new}, which may lack its last writes");
+    Some(Remedy::new(RemedyTopic::Other, old, steps).because(detail))
+}
+
+/// Describes the old copy of a declared volume whose instance has gone on with a volume of its own.
+/// A file that still lists the volume needs an agent without such a copy, and may find none.
+fn blocking_copy(state: &State, agent: &Agent, volume: &Resource) -> Option<Remedy> {
+    state.copy_of(agent, volume).is_left_by_move().then_some(())?;
+    let copies = state.record_of(agent, volume).copies;
+    let mut kept = copies.iter().filter(|it| !it.state.is_given_up()).peekable();
+    (kept.peek().is_some() && kept.all(|it| !is_borrowed(it.volume))).then_some(())?;
+    state.successor_fault(agent, volume, |_| true).is_none().then_some(())?;
+    let old = format!("{}/{}/{}", agent.id, volume.reservation_role()?, volume.volume_id()?);
+    let steps = vec![
+        Action::Wait.step("take the volume out of its file, and wait until the trash is emptied"),
+        Action::Manual
+            .step(format!("run `holdfast volume destroy {old}`"))
+            .giving_up_data(true)
+            .losing(schema::Loss::Writes),
+    ];
+    let detail = format!(
+        "its instance has left volume {old}, and this old copy keeps a file from creating it there"
+    );
     Some(Remedy::new(RemedyTopic::Other, old, steps).because(detail))
 }
 
@@ -116,12 +140,11 @@ fn split_reservations(facts: &Facts<'_>) -> Vec<Remedy> {
     let splits = named.into_iter().filter_map(|((role, name), mut sites)| {
         // The planner passes over the rest of a reservation while its old volumes are in the trash.
         sites.retain(|_, it| !it.volumes.is_empty() || !it.has_trash);
-        let (home, other, text) = repair(&sites)?;
+        let (home, other, step) = repair(&sites)?;
         let detail = format!(
             "reservation {role}/{name} has parts on agents {home} and {other}, so a file that \
              lists it once is refused"
         );
-        let step = Action::Manual.step(text);
         Some(Remedy::new(RemedyTopic::Other, format!("{role}/{name}"), step).because(detail))
     });
     splits.take(REMEDIES_MAX).collect()
@@ -129,7 +152,7 @@ fn split_reservations(facts: &Facts<'_>) -> Vec<Remedy> {
 
 /// Returns two agents of a split reservation, and the way to join its parts. A file may list one
 /// name for several agents, but such replicas all have amounts, or all have the same volumes.
-fn repair<'a>(sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, String)> {
+fn repair<'a>(sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, Step)> {
     let holders = || sites.iter().filter(|(_, it)| !it.volumes.is_empty());
     let (&home, best) = sites
         .iter()
@@ -138,17 +161,29 @@ fn repair<'a>(sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, String)> {
         |it: &Site<'_>| it.volumes.is_empty() && (!best.volumes.is_empty() || !it.has_amounts());
     if let Some((&id, rest)) = sites.iter().find(|(id, it)| **id != home && is_rest(it)) {
         let rest = reservation_id(id, &rest.plain.first()?.reservations);
-        return Some((
-            home,
-            id,
-            format!("release the rest with `holdfast reservation delete {rest}`"),
-        ));
+        let text = format!("release the rest with `holdfast reservation delete {rest}`");
+        return Some((home, id, Action::Manual.step(text)));
     }
-    let (&id, volume) = holders().filter(|(_, it)| !it.has_amounts()).find_map(|(id, site)| {
-        let is_missing =
-            |it: &&&Resource| best.volumes.iter().all(|own| own.volume_id() != it.volume_id());
-        Some((id, site.volumes.iter().find(is_missing)?))
-    })?;
+    let is_missing =
+        |it: &Resource| best.volumes.iter().all(|own| own.volume_id() != it.volume_id());
+    let is_replica = |it: &Site<'_>| {
+        it.has_amounts()
+            || !best.has_amounts()
+                && it.volumes.len() == best.volumes.len()
+                && !it.volumes.iter().any(|it| is_missing(it))
+    };
+    let others = holders().filter(|(id, it)| **id != home && !is_replica(it));
+    let volumes = others.flat_map(|(id, site)| site.volumes.iter().map(move |it| (*id, *it)));
+    let (id, volume) = volumes.min_by_key(|(_, it)| !is_missing(it))?;
     let name = format!("{id}/{}/{}", volume.reservation_role()?, volume.volume_id()?);
-    Some((home, id, format!("join them with `holdfast volume move {name} --to {home}`")))
+    let step = if is_missing(volume) {
+        Action::Manual.step(format!("join them with `holdfast volume move {name} --to {home}`"))
+    } else {
+        let text = format!(
+            "both have a volume of that id; compare them and destroy one, as with `holdfast \
+             volume destroy {name}`"
+        );
+        Action::Manual.step(text).giving_up_data(true)
+    };
+    Some((home, id, step))
 }

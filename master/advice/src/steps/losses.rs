@@ -85,11 +85,27 @@ fn backup(record: &VolumeRecord<'_>, waiting: Option<&VolumeCopy<'_>>) -> Step {
     losing_writes(Action::Manual.step(text), record.saved_at)
 }
 
+/// Returns the step for a copy whose agent or directory is missing. No other step can use it.
+pub(super) fn if_unreadable(copy: &VolumeCopy<'_>) -> Option<Step> {
+    let (name, agent) = (names((copy.agent, copy.volume)).join("/"), &copy.agent.id);
+    let (repair, command) = if copy.agent.presence.is_present() {
+        (!copy.is_available).then_some(())?;
+        (format!("mount the disk of {name}"), format!("volume destroy {name} --lost"))
+    } else {
+        (format!("bring back the agent of {name}"), format!("agent gone {agent}"))
+    };
+    let text = format!("{repair}; if that is lost for good, run `holdfast {command}`");
+    Some(Action::Manual.step(text).giving_up_data(true))
+}
+
 fn old_copy(copy: &VolumeCopy<'_>, is_best: bool) -> Step {
+    if let Some(step) = if_unreadable(copy) {
+        return step;
+    }
     let [agent, role, volume] = names((copy.agent, copy.volume));
     let text = "go back to the old copy, without the writes since";
     let mut step = Action::RestoreVolume { agent, role, volume }.step(text);
-    if let Some(command) = step.command.as_ref().filter(|_| !is_best || !copy.is_available) {
+    if let Some(command) = step.command.as_ref().filter(|_| !is_best) {
         step = Action::Manual.step(format!("{text}, with `{command}`"));
     }
     losing_writes(step, copy.replaced_at)

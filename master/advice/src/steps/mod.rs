@@ -12,6 +12,7 @@
 //! - `reconcile.rs`: agents whose disk differs from the log
 //! - `copies.rs`: lost, superseded, duplicate and doubtful copies of volumes
 //! - `trash.rs`: old copies that the trash keeps because the current one cannot be used
+//! - `second_copies.rs`: two copies that may both have been written to
 //! - `losses.rs`: the ways back for a volume that is lost
 //! - `old_copies.rs`: the way back of an instance to the copy from before its move
 //! - `jobs.rs`: late backups, and jobs that wait
@@ -26,6 +27,7 @@ pub(crate) mod losses;
 mod old_copies;
 pub mod reconcile;
 mod rescue;
+mod second_copies;
 mod service;
 pub(crate) mod trash;
 

@@ -1,17 +1,21 @@
 //! The way back of an instance to the copy from before its move, once its current copy is lost.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use agent_protocol::transfer::{Scheme, Secret};
+use master_leader::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
 use master_leader::state::command::{CommandKind, level};
-use master_leader::state::reservations::safeguards::SafeguardAction;
-use master_leader::state::reservations::volumes::{CopyState, VolumeCopy};
+use master_leader::state::reservations::safeguards::{SafeguardAction, volume_name};
+use master_leader::state::reservations::volumes::VolumeCopy;
 use master_services::instance::Context;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, VolumeId};
 use schema::{Action, Step};
 
 use super::copies::names;
-use super::losses::losing_writes;
+use super::losses::{if_unreadable, losing_writes};
+use super::rescue::by_hand;
 use super::service::ServiceScope;
 
 impl<'a> ServiceScope<'a> {
@@ -38,43 +42,77 @@ impl<'a> ServiceScope<'a> {
     }
 
     /// Returns the next step back to such a copy. Its successor must first be removed.
-    pub(super) fn return_to(&self, index: u32, copy: &VolumeCopy<'_>, is_best: bool) -> Step {
+    pub(super) fn return_to(&self, index: u32, copy: &VolumeCopy<'a>, is_best: bool) -> Step {
         let name = names((copy.agent, copy.volume)).join("/");
         let goal = format!("go back to {name}, without the writes since its move");
         let manual = || {
             Action::Manual.step(format!(
-                "{goal}: remove its lost agent or all its volumes there, and take each old \
-                 copy back as with `holdfast volume restore {name}`"
+                "{goal}: remove its lost agent or all its volumes there, and take each old copy \
+                 back with `holdfast volume restore`"
             ))
         };
-        let step = is_best.then(|| self.step_back(index, copy, &goal)).flatten();
-        losing_writes(step.unwrap_or_else(manual), copy.replaced_at)
+        let step = self.step_back(index, copy, &goal).unwrap_or_else(manual);
+        losing_writes(if is_best { step } else { by_hand(step) }, copy.replaced_at)
     }
 
     /// Returns the step for an instance that has different volumes on two agents, as after the
     /// return of only one old copy. Two copies of one volume have a remedy of their own.
     pub(super) fn join_homes(&self, index: u32, agents: [&AgentId; 2]) -> Option<Step> {
         let Context { state, service, holdings, .. } = *self.context;
-        let sites = service.sites(holdings, index).into_iter();
-        let sites = sites.filter(|it| agents.contains(&&it.agent_id));
-        let mut names = sites.flat_map(|it| service.volumes(state, it)).map(|(name, _)| name);
+        let mut sites = service.sites(holdings, index);
+        sites.retain(|it| agents.contains(&&it.agent_id));
         let mut seen = BTreeSet::new();
-        names.all(|name| seen.insert(name)).then(|| {
-            let [one, other] = agents;
-            let text = format!(
-                "it needs all its volumes on {one} or on {other}: export and destroy those on one \
-                 agent, and take their old copies on the other back with `holdfast volume restore`"
-            );
-            losing_writes(Action::Manual.step(text), None)
-        })
+        let mut volumes = sites.iter().flat_map(|it| service.volumes(state, it));
+        volumes.all(|(name, _)| seen.insert(name)).then_some(())?;
+        // The site with the CPUs and the memory is the better target, so its volumes come last.
+        sites.sort_by_key(|it| it.plain().any(|it| it.name != "disk"));
+        let copies = sites.iter().flat_map(|site| {
+            let agent = state.agent(&site.agent_id);
+            let volumes = service.volumes(state, site).into_iter();
+            volumes.filter_map(move |it| Some(state.copy_of(agent?, it.1)))
+        });
+        let copies = Vec::from_iter(copies);
+        if let Some(step) = copies.iter().find_map(if_unreadable) {
+            return Some(step);
+        }
+        let (name, target) = copies.iter().find_map(|copy| {
+            let target = agents.into_iter().find(|it| **it != copy.agent.id)?;
+            let name = names((copy.agent, copy.volume)).join("/");
+            self.try_move(copy, target).map(|()| (name, target))
+        })?;
+        Some(Action::Manual.step(format!(
+            "its volumes are from different times; if it can use them together, join them with \
+             `holdfast volume move {name} --to {target}`, and otherwise restore a backup"
+        )))
     }
 
-    fn step_back(&self, index: u32, copy: &VolumeCopy<'_>, goal: &str) -> Option<Step> {
+    fn try_move(&self, copy: &VolumeCopy<'_>, target: &AgentId) -> Option<()> {
+        let (role, id) = volume_name(copy.volume)?;
+        let request = MoveRequest {
+            subject: MoveSubject::Volume(role, id),
+            source: copy.agent.id.clone(),
+            target: target.clone(),
+            bytes_per_second: None,
+            grace: Duration::ZERO,
+            scheme: Scheme::Http,
+            secret: Secret::default(),
+            overrides_budget: false,
+        };
+        self.adviser.trial(CommandKind::Move(MoveCommand::Start(Box::new(request)))).ok().map(drop)
+    }
+
+    fn step_back(&self, index: u32, copy: &VolumeCopy<'a>, goal: &str) -> Option<Step> {
         let Context { state, service, is_connected, .. } = *self.context;
         let home = self.home(index).filter(|it| it.agent_id != copy.agent.id);
         let home = home.and_then(|site| Some((state.agent(&site.agent_id)?, site)));
-        let home = home.map(|(agent, site)| (agent, service.volumes(state, site)));
-        let Some((agent, volumes)) = home.filter(|(_, volumes)| !volumes.is_empty()) else {
+        let current = home.into_iter().flat_map(|(agent, site)| {
+            service.volumes(state, site).into_iter().map(|it| state.copy_of(agent, it.1))
+        });
+        // Only the newest old copy can be restored, and a later move may have left a lost one.
+        let copies = state.record_of(copy.agent, copy.volume).copies.into_iter();
+        let later = copies.take_while(|it| it.agent.id != copy.agent.id);
+        let mut newer = current.chain(later.filter(VolumeCopy::is_left_by_move));
+        let Some(lost) = newer.find(|it| !it.is_available || !is_connected(&it.agent.id)) else {
             let (agent_id, volumes) = (copy.agent.id.clone(), vec![copy.volume.clone()]);
             let kind =
                 CommandKind::Safeguard { agent_id, volumes, action: SafeguardAction::Restore };
@@ -83,18 +121,17 @@ impl<'a> ServiceScope<'a> {
                 .adviser
                 .checked(kind, Action::RestoreVolume { agent, role, volume }.step(goal));
         };
-        if !is_connected(&agent.id) {
+        if !is_connected(&lost.agent.id) {
             let is_alone =
-                state.only_copies(agent).into_iter().all(|it| self.is_used_by(index, it));
-            let action = Action::MarkGone { agent: agent.id.to_string() };
+                state.only_copies(lost.agent).into_iter().all(|it| self.is_used_by(index, it));
+            let action = Action::MarkGone { agent: lost.agent.id.to_string() };
             let step = action.step(format!("remove the lost agent, and then {goal}"));
             return is_alone.then(|| step.guarded(None, None));
         }
-        // Without a record of the loss, the instance would start empty in between.
-        let is_all_lost = volumes.iter().all(|it| state.copy_state(agent, it.1) == CopyState::Lost);
-        let [agent, role, volume] = names((agent, volumes.first()?.1));
+        let [agent, role, volume] = names((lost.agent, lost.volume));
         let text = format!("remove the lost volume {volume}, and then {goal}");
         let step = Action::ForgetVolume { agent, role, volume }.step(text);
-        (is_all_lost && state.level() >= level::VOLUME_RECORDS).then_some(step)
+        // Without a record of the loss, the instance would start empty in between.
+        (state.level() >= level::VOLUME_RECORDS).then_some(step)
     }
 }

@@ -37,7 +37,7 @@ fn captured_at(backup: &Backup) -> Timestamp {
 }
 
 /// Moves the command of a step into its text. Without `--lost`, the leader then accepts it.
-fn by_hand(step: Step) -> Step {
+pub(super) fn by_hand(step: Step) -> Step {
     let Some(command) = step.unguarded().command else { return step };
     let mut manual = Action::Manual.step(format!("{}, with `{command}`", step.text));
     (manual.needs_machine_off, manual.loses_since) = (step.needs_machine_off, step.loses_since);
@@ -91,6 +91,9 @@ impl ServiceScope<'_> {
             // A script may run any command, so only the newest data gets one.
             let last = backup.unwrap_or_else(|| self.replace(index));
             return vec![self.return_to(index, &copy, true), by_hand(last)];
+        }
+        if let Some(step) = self.returned_copy(index).filter(|_| backup.is_none()) {
+            return vec![step, by_hand(self.replace(index))];
         }
         let empty = backup.is_none().then(|| self.replace(index));
         let earlier = self.replaced_copy(index).or_else(|| self.trashed_copy(index));
@@ -324,6 +327,19 @@ impl ServiceScope<'_> {
             steps.reverse();
         }
         steps.into_iter().flatten().collect()
+    }
+
+    /// Returns the step back to the volumes of a machine that has returned after the instance had
+    /// gone on without it.
+    fn returned_copy(&self, index: u32) -> Option<Step> {
+        let Context { state, service, .. } = *self.context;
+        let (id, agent) = state.copy_to_return_to(service, index)?;
+        let old = state.superseded_volumes(&service.definition.role, service.name(), index);
+        old.iter().find(|it| it.0 == id)?;
+        self.try_job(JobAction::KeepReturned { index, overrides_budget: false }).ok()?;
+        let text = format!("go back to its earlier volumes on agent {}", agent.id);
+        let step = Action::KeepReturned { instance: self.name(index) }.step(text);
+        Some(step.guarded(Some(agent.id.as_str()), None))
     }
 
     /// Names the copy from before a replacement. Only an operator knows why it was given up.

@@ -9,7 +9,8 @@ use resources::resource::Resource;
 use schema::{Action, Loss, Remedy, RemedyTopic, Step};
 
 use super::copies::names;
-use super::losses::ways_back;
+use super::losses::{if_unreadable, ways_back};
+use super::second_copies::{diverged, returned_copy};
 use super::{Adviser, REMEDIES_MAX};
 
 /// Returns the remedies for the last copies of volumes, and for the other copies that are kept.
@@ -22,7 +23,7 @@ pub(crate) fn all(adviser: &Adviser<'_>) -> (Vec<Remedy>, Vec<Remedy>) {
             let Some(fault) = state.successor_fault(agent, copy, |id| view.is_connected(id)) else {
                 let is_listed =
                     kept.len() < REMEDIES_MAX && state.copy_of(agent, copy).is_set_aside;
-                kept.extend(is_listed.then(|| returned_copy(agent, copy)));
+                kept.extend(is_listed.then(|| returned_copy(state, &state.copy_of(agent, copy))));
                 continue;
             };
             // An instance has findings of its own, and its peers or backups may have newer data.
@@ -36,7 +37,7 @@ pub(crate) fn all(adviser: &Adviser<'_>) -> (Vec<Remedy>, Vec<Remedy>) {
             let (record, own) = (state.record_of(agent, copy), state.copy_of(agent, copy));
             let is_given_up = record.copies.iter().all(|it| it.state.is_given_up());
             if own.replaced_at.is_some() && record.loss.is_none() && (is_last || is_given_up) {
-                kept.extend((kept.len() < REMEDIES_MAX).then(|| spared_copy(agent, copy)));
+                kept.extend((kept.len() < REMEDIES_MAX).then(|| spared_copy(&own)));
             } else if is_last {
                 last.push(last_copy(adviser, &record, &own));
             } else {
@@ -44,6 +45,7 @@ pub(crate) fn all(adviser: &Adviser<'_>) -> (Vec<Remedy>, Vec<Remedy>) {
             }
         }
     }
+    kept.extend(diverged(adviser));
     (last, kept)
 }
 
@@ -55,26 +57,20 @@ fn last_copy(adviser: &Adviser<'_>, record: &VolumeRecord<'_>, copy: &VolumeCopy
         .because("the trash keeps it until you restore or destroy it".to_owned())
 }
 
-fn destroy(subject: &str) -> Step {
+pub(super) fn destroy(subject: &str) -> Step {
     Action::Manual.step(format!("run `holdfast volume destroy {subject}`")).giving_up_data(true)
 }
 
-fn spared_copy(agent: &Agent, copy: &Resource) -> Remedy {
-    let subject = names((agent, copy)).join("/");
+pub(super) fn spared_copy(copy: &VolumeCopy<'_>) -> Remedy {
+    let subject = names((copy.agent, copy.volume)).join("/");
+    if let Some(step) = if_unreadable(copy) {
+        let detail = "it is an unavailable copy of a volume that was given up";
+        return Remedy::new(RemedyTopic::Other, subject, step).because(detail.to_owned());
+    }
     let restore = format!("if you need its data, run `holdfast volume restore {subject}`");
     let steps = vec![Action::Manual.step(restore), destroy(&subject)];
     let detail = "it is the last usable copy of a volume that was given up";
     Remedy::new(RemedyTopic::Other, subject, steps).because(detail.to_owned())
-}
-
-fn returned_copy(agent: &Agent, copy: &Resource) -> Remedy {
-    let subject = names((agent, copy)).join("/");
-    let step = Action::Manual.step(format!(
-        "compare both; either destroy the newer volume and run `holdfast volume restore \
-         {subject}`, or destroy this one"
-    ));
-    let detail = "another volume has its id, and may lack its data";
-    Remedy::new(RemedyTopic::Other, subject, step).because(detail.to_owned())
 }
 
 /// Returns whether the instance of a copy still has a volume on another agent.
@@ -132,7 +128,12 @@ fn kept_copy(
     // The way back from a replacement or a recovery is among the steps of the instance.
     let would_split =
         matches!(fault, SuccessorFault::Gone) && has_volumes_elsewhere(&view.state, agent, copy);
-    if let Some(condition) = condition.filter(|_| agent.job_of(copy).is_some() && !would_split) {
+    if let Some(step) = condition.and_then(|_| if_unreadable(&view.state.copy_of(agent, copy))) {
+        steps.push(step);
+    } else if let Some(condition) = condition
+        && agent.job_of(copy).is_some()
+        && !would_split
+    {
         let text = format!(
             "{condition}, `holdfast volume restore {subject}` goes back to the data from before \
              the move"

@@ -135,6 +135,12 @@ impl Cluster {
             ..rig::registration(known.checkpoint_id.as_str(), Vec::new())
         };
         self.world.disconnected.remove(&id);
+        // A copy that returns has the writes of its older copies, so its warning covers them again.
+        for directory in self.data.given_up.clone() {
+            if directory.0 == number && self.is_readable(&directory) {
+                self.data.give_up_writes(&directory);
+            }
+        }
         self.apply(CommandKind::RegisterAgent(Box::new(registration)));
         assert_eq!(self.state().agent(&id).unwrap().status, AgentStatus::Registered);
     }

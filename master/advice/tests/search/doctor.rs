@@ -27,7 +27,7 @@ use crate::world::agent;
 use crate::world::backups::{KEEP_RETURNED, NEWEST};
 
 /// Maximum number of steps that a repair may take.
-const REPAIR_STEPS_MAX: usize = 16;
+const REPAIR_STEPS_MAX: usize = 24;
 /// Commands that change nothing. What follows one in a text depends on its output.
 const READS: [&str; 4] = ["doctor", "volume export", "volume inspect", "backup list"];
 
@@ -187,14 +187,23 @@ impl Cluster {
         Ok((known.id.clone(), vec![volume.ok_or("the volume is unknown")?.clone()]))
     }
 
-    fn safeguard(&mut self, directory: &Directory, action: SafeguardAction) -> Result<(), String> {
+    pub(crate) fn safeguard(
+        &mut self,
+        directory: &Directory,
+        action: SafeguardAction,
+    ) -> Result<(), String> {
         let (agent_id, volumes) = self.find(directory)?;
         self.try_apply(CommandKind::Safeguard { agent_id, volumes, action })
     }
 
-    pub(crate) fn destroy(&mut self, directory: &Directory, warns: bool) -> Result<(), String> {
+    fn destroy(&mut self, directory: &Directory, warns: bool) -> Result<(), String> {
         let (agent_id, volumes) = self.find(directory)?;
+        let is_current = self.in_use().contains(directory);
         self.operate(&agent_id, Operation::Destroy { volumes })?;
+        // The old copies of a deleted volume go with it.
+        if warns && is_current {
+            self.data.give_up_writes(directory);
+        }
         self.data.given_up.extend(warns.then(|| directory.clone()));
         Ok(())
     }
@@ -230,7 +239,7 @@ impl Cluster {
     }
 
     /// Returns the steps of an operator who starts at the top of the report, and whose lost disks
-    /// and machines do not return. The report leaves the last two kinds to the manual.
+    /// and machines do not return. The report leaves an idle lost machine to the manual.
     fn repairs(&self) -> Vec<String> {
         let advice = self.advice();
         // A job is cancelled to wait for its agent.
@@ -238,8 +247,7 @@ impl Cluster {
         let advised = advised.map(|it| format!("doctor {}", it.line));
         let lost = self.state().agents().filter(|it| !self.is_connected(&it.id));
         let gone = lost.map(|it| format!("gone {}", number(&it.id)));
-        let manual = self.possible_discards().into_iter().chain(gone);
-        advised.chain(manual).chain(["apply".to_owned()]).collect()
+        advised.chain(gone).chain(["apply".to_owned()]).collect()
     }
 
     /// Repairs the cluster, which has this digest. `repairable` has the states from which that is

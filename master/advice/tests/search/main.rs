@@ -40,11 +40,9 @@ use master_leader::state::LEVEL;
 
 use crate::cluster::{Cluster, Owner};
 use crate::invariants::Invariant;
-use crate::search::{Search, kind};
+use crate::search::Search;
 
 const DEFAULT_DEPTH: usize = 4;
-/// The violations that the product is known to have. It is replayed, so a cured one must go.
-const OPEN_FAULTS: &str = "search/open_faults.txt";
 
 #[expect(clippy::print_stdout, reason = "reports the size of the search")]
 fn holds_for(owner: Owner) {
@@ -57,10 +55,7 @@ fn holds_for(owner: Owner) {
         found.states,
         found.steps
     );
-    let open = std::fs::read_to_string(golden::path(OPEN_FAULTS)).unwrap();
-    let open = Vec::from_iter(open.lines().filter(|it| it.starts_with("violates ")).map(kind));
-    let new = found.failures.iter().filter(|it| !open.contains(&kind(it.last().unwrap())));
-    let scripts = Vec::from_iter(new.map(|it| it.join("\n")));
+    let scripts = Vec::from_iter(found.failures.iter().map(|it| it.join("\n")));
     assert!(scripts.is_empty(), "these sequences fail:\n\n{}\n", scripts.join("\n\n"));
 }
 

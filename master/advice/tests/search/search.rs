@@ -37,7 +37,7 @@ struct Progress {
 type Node = (Cluster, Vec<String>);
 
 /// Returns a violation without its steps and ids, in which the sequences of one fault differ.
-pub(crate) fn kind(violation: &str) -> String {
+fn kind(violation: &str) -> String {
     let (invariant, detail) = violation.split_once(": ").unwrap();
     let detail =
         detail.strip_prefix("after [").map_or(detail, |it| it.split_once("], ").unwrap().1);

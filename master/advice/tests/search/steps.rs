@@ -11,7 +11,7 @@
 //! | `return-disk N`, `restart N` | Its missing directories return. It registers again |
 //! | `lose-machine N`, `gone N` | An agent becomes unreachable. An operator marks it gone |
 //! | `return-machine N` | It registers again, after its adoption if it was marked gone |
-//! | `discard N ID` | Destroys a copy that an adoption has set aside |
+//! | `untrash N ID` | Takes a copy out of the trash without advice. Only scripts do that |
 //! | `doctor COMMAND` | Runs a command that `doctor` advises |
 //! | `follow-doctor` | Takes the first advised step, again and again, and applies the file |
 
@@ -19,8 +19,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use master_leader::state::command::CommandKind;
+use master_leader::state::reservations::safeguards::SafeguardAction;
 
-use crate::agents::{directory, id_of, number};
+use crate::agents::{id_of, number};
 use crate::cluster::{Cluster, Owner};
 use crate::data::Volume;
 use crate::invariants::{Invariant, Violation};
@@ -39,7 +40,6 @@ impl Cluster {
         let mut lines = vec!["apply".to_owned()];
         lines.extend(self.possible_jobs());
         (0..3).for_each(|number| lines.extend(self.possible_faults(number)));
-        lines.extend(self.possible_discards());
         lines.extend(self.advice().commands.iter().map(|it| format!("doctor {}", it.line)));
         lines
     }
@@ -89,14 +89,6 @@ impl Cluster {
         faults.into_iter().filter(|it| it.1).map(|(name, _)| format!("{name} {number}")).collect()
     }
 
-    pub(crate) fn possible_discards(&self) -> Vec<String> {
-        let aside = self.copies().filter(|(agent, it)| {
-            self.is_connected(&agent.id) && self.state().copy_of(agent, it).is_set_aside
-        });
-        let directories = aside.map(|(agent, it)| directory(agent, it));
-        directories.map(|(number, id)| format!("discard {number} {id}")).collect()
-    }
-
     /// Takes a step, and waits until the cluster is idle.
     pub(crate) fn run(&mut self, line: &str) -> Outcome {
         if line == "follow-doctor" {
@@ -124,7 +116,9 @@ impl Cluster {
             "back-up" => return self.back_up(),
             "restore" => return self.restore(),
             "doctor" => return self.run_advised(rest),
-            "discard" => return self.destroy(&(number(), rest[2..].to_owned()), true),
+            "untrash" => {
+                return self.safeguard(&(number(), rest[2..].to_owned()), SafeguardAction::Restore);
+            }
             "next-day" => self.world.now = self.world.now + GRACE + Duration::from_secs(1),
             "lose-disk" => self.lose(number(), |_| true),
             "lose-directory" => self.lose(number(), |id| Volume::of(id) == Volume::A),

@@ -1,0 +1,84 @@
+//! The steps for two copies that may both have writes which the other lacks. Only an operator can
+//! choose between them.
+
+use master_leader::state::State;
+use master_leader::state::reservations::volumes::{CopyState, VolumeCopy};
+use master_leader::state::services::borrowed::is_borrowed;
+use schema::{Action, Remedy, RemedyTopic, Step};
+
+use super::copies::names;
+use super::losses::if_unreadable;
+use super::trash::{destroy, spared_copy};
+use super::{Adviser, REMEDIES_MAX};
+
+fn path(copy: &VolumeCopy<'_>) -> String {
+    names((copy.agent, copy.volume)).join("/")
+}
+
+fn compare() -> Step {
+    Action::Manual.step("compare them with `holdfast volume export`")
+}
+
+/// Describes a copy that was set aside, as when its agent returns after a restore elsewhere.
+pub(super) fn returned_copy(state: &State, copy: &VolumeCopy<'_>) -> Remedy {
+    let others = state.agents().filter(|it| it.id != copy.agent.id).filter_map(|other| {
+        let (role, id) = (copy.volume.reservation_role()?, copy.volume.volume_id()?);
+        Some(state.copy_of(other, other.total.find_volume(role, id)?))
+    });
+    let kept = others.filter(|it| !it.state.is_given_up());
+    let Some(other) = kept.max_by_key(|it| it.volume.reservations == copy.volume.reservations)
+    else {
+        return spared_copy(copy);
+    };
+    let steps = if [copy, &other].iter().any(|it| !it.agent.presence.is_present()) {
+        vec![Action::Manual.step("bring back both agents, and then compare the two")]
+    } else if !copy.is_available {
+        vec![keep(state, &other, copy)]
+    } else if !other.is_available {
+        vec![keep(state, copy, &other)]
+    } else {
+        vec![compare(), keep(state, &other, copy), keep(state, copy, &other)]
+    };
+    let detail = format!("volume {} has its id, and may lack its data", path(&other));
+    Remedy::new(RemedyTopic::Other, path(copy), steps).because(detail)
+}
+
+/// Returns the next step towards keeping one of two copies. The other volumes of their reservation
+/// must join it first, because nothing shows afterwards that the two parts are one reservation.
+fn keep(state: &State, kept: &VolumeCopy<'_>, other: &VolumeCopy<'_>) -> Step {
+    let is_wanted = |it: &VolumeCopy<'_>| it.state == CopyState::Current || it.is_set_aside;
+    let parts = [kept, other].map(|copy| {
+        let all = copy.agent.total.volumes();
+        let all = all.filter(|it| it.reservations == kept.volume.reservations);
+        Vec::from_iter(all.map(|it| state.copy_of(copy.agent, it)).filter(is_wanted))
+    });
+    let is_apart = |it: &&VolumeCopy<'_>| {
+        it.is_available
+            && parts[0].iter().all(|own| own.volume.volume_id() != it.volume.volume_id())
+    };
+    let command = match parts[1].iter().find(is_apart) {
+        Some(rest) if rest.is_set_aside => format!("restore {}", path(rest)),
+        Some(rest) => format!("move {} --to {}", path(rest), kept.agent.id),
+        None => match if_unreadable(other) {
+            Some(step) => return step,
+            None => format!("destroy {}", path(other)),
+        },
+    };
+    let text = format!("to keep {}, run `holdfast volume {command}` next", path(kept));
+    Action::Manual.step(text).giving_up_data(true)
+}
+
+/// Describes the volumes with several current copies. An instance starts on neither of its own, and
+/// has findings for that.
+pub(super) fn diverged(adviser: &Adviser<'_>) -> Vec<Remedy> {
+    let is_listed =
+        |it: &VolumeCopy<'_>| adviser.viewer.can_view(it.volume) && is_borrowed(it.volume);
+    let volumes = adviser.view.state.diverged_copies().filter(|it| it.iter().all(is_listed));
+    let remedies = volumes.take(REMEDIES_MAX).map(|copies| {
+        let all = Vec::from_iter(copies.iter().map(path));
+        let steps = Vec::from_iter([compare()].into_iter().chain(all.iter().map(|it| destroy(it))));
+        let detail = format!("{} are copies of one volume; keep one", all.join(" and "));
+        Remedy::new(RemedyTopic::Other, &all[0], steps).because(detail)
+    });
+    remedies.collect()
+}
