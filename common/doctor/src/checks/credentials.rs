@@ -36,7 +36,7 @@ pub(super) fn all(faults: &CredentialFaults) -> Vec<Finding> {
         warn(Kind::SecretsDiffer, Subject::Agents, message, advice);
     }
     if let Some(hosts) = listed(faults.retired_authority.iter()) {
-        let message = format!("a retired certificate authority is still trusted by {hosts}");
+        let message = format!("a retired certificate authority may still be trusted by {hosts}");
         let advice = "on each, remove /etc/holdfast/agent/ca.pem, and join with a token from \
                       `holdfast token create`; until then, keep it stopped";
         warn(Kind::RetiredAuthorityTrusted, Subject::Agents, message, advice.to_owned());
@@ -72,7 +72,7 @@ mod tests {
                 "the masters accept a retired secret of 'monitor', as after a restore; a later one \
                  is known to agent b",
                 "another secret of 'ops' than the masters' may open agent c",
-                "a retired certificate authority is still trusted by agent d",
+                "a retired certificate authority may still be trusted by agent d",
             ]
         );
     }

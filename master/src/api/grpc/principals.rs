@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::secrets::{Tokens, calling_agent};
 use crate::api::app::App;
+use crate::api::cluster::acls::retired;
 use crate::api::join::issuer;
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::truncate;
@@ -117,7 +118,7 @@ impl PrincipalService for PrincipalGrpcService {
         self.app.settings.agents.lock().insert(agent_id.clone(), Arc::clone(&applied));
         let (accounts, acls) = (self.app.handle.accounts(), self.app.handle.acls());
         // An agent that got this version while it ran an earlier release has dropped the secrets.
-        let accepted = self.app.host_secrets.record(&agent_id, &secrets);
+        let accepted = retired::record(&self.app, &agent_id, &secrets);
         let is_behind = accepted.behind(&accounts.borrow().rotated).next().is_some();
         let version = if is_behind { 0 } else { version };
         let start = Follower {

@@ -86,8 +86,11 @@ async fn assert_opens(it: &Pinned) {
     it.assert_team_is_confined();
     it.run(&format!("{HEAL} --credential healer.json"));
     assert_eq!(it.json("upgrade status")["level"], LEVEL);
+    it.fails("principal rotate operator", "upgrade finish");
     it.until("upgrade finish", |finished| finished["level"] == master::state::LEVEL).await;
     it.assert_recorded_responses().await;
+    it.run("principal rotate monitor");
+    it.fails("server list --credential cluster/clients/monitor.json", "401");
 }
 
 fn answering_voters(servers: &Value) -> Vec<u64> {

@@ -23,28 +23,28 @@ const ENTRIES_MAX: usize = 100;
 const REPORT_BYTES_MAX: usize = 64 << 10;
 /// The longest wait for the file, whose disk may hang.
 const FILE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A host may have been silent for this long before its absence was noticed.
-const NOTICE_MAX: Duration = Duration::from_secs(10);
+/// An agent may have been cut off for this long before the recorded start of its absence.
+const NOTICE_MAX: Duration = Duration::from_secs(90);
 
 /// This master's knowledge of the secrets on other hosts.
 #[derive(Default)]
 pub(crate) struct HostSecrets {
-    /// The last report of each agent. It outlasts the session, because versions only rise.
-    agents: Mutex<BTreeMap<AgentId, AcceptedSecrets>>,
+    /// The last report of each agent, with this master's leadership at the time. It outlasts the
+    /// session, because versions only rise.
+    agents: Mutex<BTreeMap<AgentId, (Leadership, AcceptedSecrets)>>,
     /// An index at or after each rotation that this master has answered.
     indexes: Mutex<BTreeMap<Principal, (u64, LogIndex)>>,
     /// The file that joining agents get, with the cached results of its slow hashes.
     template: Mutex<Option<(String, Authenticator)>>,
 }
 
-impl HostSecrets {
-    /// Stores and returns an agent's report.
-    pub(crate) fn record(&self, agent_id: &AgentId, json: &str) -> AcceptedSecrets {
-        let parsed = (json.len() <= REPORT_BYTES_MAX).then(|| serde_json::from_str(json).ok());
-        let report: AcceptedSecrets = parsed.flatten().unwrap_or_default();
-        self.agents.lock().insert(agent_id.clone(), report.clone());
-        report
-    }
+/// Stores and returns an agent's report.
+pub(crate) fn record(app: &App, agent_id: &AgentId, json: &str) -> AcceptedSecrets {
+    let parsed = (json.len() <= REPORT_BYTES_MAX).then(|| serde_json::from_str(json).ok());
+    let report: AcceptedSecrets = parsed.flatten().unwrap_or_default();
+    let entry = (app.handle.leadership(), report.clone());
+    app.host_secrets.agents.lock().insert(agent_id.clone(), entry);
+    report
 }
 
 /// Notes how far a master's log must reach to have the rotation that was just committed.
@@ -105,8 +105,8 @@ impl Template {
 
 /// Returns the faults. Only the leader has the agents' reports.
 pub(crate) fn faults(app: &App, view: &View, template: &Template) -> CredentialFaults {
-    let mut faults = CredentialFaults::default();
-    if !matches!(app.handle.leadership(), Leadership::Leading { .. }) {
+    let (mut faults, leadership) = (CredentialFaults::default(), app.handle.leadership());
+    if !matches!(leadership, Leadership::Leading { .. }) {
         return faults;
     }
     let principals = app.config.authenticator.principals();
@@ -125,12 +125,14 @@ pub(crate) fn faults(app: &App, view: &View, template: &Template) -> CredentialF
     let mut reports = app.host_secrets.agents.lock();
     reports.retain(|id, _| view.state.agent(id).is_some());
     for agent in view.state.agents() {
-        let (report, host) = (reports.get(&agent.id), || format!("agent {}", agent.info.hostname));
-        let left_at = (!view.is_connected(&agent.id)).then(|| view.silence(agent).0);
+        let (entry, host) = (reports.get(&agent.id), || format!("agent {}", agent.info.hostname));
+        let (report, is_connected) = (entry.map(|it| &it.1), view.is_connected(&agent.id));
+        let is_latest = is_connected || entry.is_some_and(|it| it.0 == leadership);
+        let left_at = (!is_latest).then(|| view.silence(agent).0);
         for name in missed(report, left_at, rotated) {
             add(&mut faults.retired_secrets, name, host());
         }
-        let Some(report) = report.filter(|_| left_at.is_none()) else { continue };
+        let Some(report) = report.filter(|_| is_connected) else { continue };
         for (name, found) in &report.in_file {
             let Some(own) = principals.file().fingerprint(name) else { continue };
             if report.versions.get(name) > Some(&rotated.version(name)) {
@@ -152,7 +154,7 @@ fn add(lists: &mut BTreeMap<String, Vec<String>>, name: &Principal, host: String
 }
 
 /// Returns the principals whose retired secret an agent may accept. `left_at` is the start of its
-/// absence. An agent that left after a rotation may have reported that to another leader.
+/// absence, if it may have reported to another leader since `report`.
 fn missed<'a>(
     report: Option<&AcceptedSecrets>,
     left_at: Option<Timestamp>,
