@@ -4,7 +4,7 @@
 //! - `recovery.rs`: turns one surviving master into a new cluster
 //! - `dump.rs`: prints the log, the state and the audit log as JSON
 //! - `guards.rs`: the records that keep a restore from going wrong
-//! - `keys.rs`: compares a backup with the keys of a host and of saved files
+//! - `keys/`: compares a backup with the keys of a host and of saved files
 //! - `rehearsal.rs`: starts a restored master without a network
 
 pub mod backup;

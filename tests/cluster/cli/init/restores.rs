@@ -25,6 +25,9 @@ async fn one_master_is_restored_and_the_others_join() {
     fs::write(it.work.path("backups/torn"), "holdfast snapshot 1\n").unwrap();
     it.work.assert_fails("snapshot keys keys --credential out/clients/join.json", "403");
     it.work.run("snapshot keys keys");
+    let rehearsal = it.work.run("drill restore out/backups --keys keys");
+    assert!(rehearsal.contains("backups/newer") && rehearsal.contains("1 service"), "{rehearsal}");
+    it.work.assert_fails("drill restore out/backups/torn --keys keys", "backup: ");
 
     it.work.assert_fails(&restore("127.0.0.1"), "master 1 is running");
     it.stop("master", "127.0.0.1");
@@ -150,12 +153,12 @@ impl Secured {
         self.work.assert_fails(&format!("{line} --host 127.0.0.7"), "leave out --host");
         assert!(self.work.run(&format!("{line} --host {FIRST}")).contains("took the secrets' key"));
         self.start("master", FIRST);
-        self.wait_for("status", "1 active", 1).await;
+        self.wait_for("secret list", "password", 1).await;
         let doctor = self.findings();
         assert!(!doctor.contains("ca rotate") && !doctor.contains("lacks the key"), "{doctor}");
 
         // Only the master's data names this member.
-        let token = self.work.run("token create --for master");
+        let token = self.work.run("token create --for master --host 127.0.0.6");
         self.work.run(&self.join_line(FIRST, &token, "hosts/127.0.0.6"));
         self.start("master", "127.0.0.6");
         self.wait_for("server list", " voter ", 2).await;
@@ -187,6 +190,7 @@ async fn a_backup_is_compared_with_the_keys() {
     let mut it = Secured::deploy(&["127.0.0.4"]).await;
     it.save_around_a_rotation();
     it.check_rehearsals().await;
+    it.stop("agent", "127.0.0.4");
     for host in [FIRST, "127.0.0.2", "127.0.0.3"] {
         it.stop("master", host);
     }

@@ -1,5 +1,7 @@
 //! Compares a backup with the keys that the restored master will have. The log and the key files go
 //! back in time separately, so either can be ahead of the other.
+//!
+//! - `tests.rs`: tables of older, newer and foreign keys
 
 use std::collections::BTreeSet;
 use std::path::Path;
