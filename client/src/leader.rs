@@ -347,6 +347,9 @@ impl Client {
             Ok(head) => Response::read(head, self.transport.body_bytes_max, progress).await,
             Err(SendError::NotConnected(it)) => return Attempt::NotExecuted(connection(&it)),
             Err(SendError::NoResponse(it)) => return Attempt::Lost(connection(&it)),
+            Err(SendError::Invalid(it)) if self.is_announced(peer) => {
+                return Attempt::NotExecuted(connection(&it));
+            }
             Err(SendError::Invalid(it)) => return Attempt::Invalid(located(&it)),
         };
         match (response.status.as_u16(), &response.interruption) {
@@ -355,6 +358,11 @@ impl Client {
             (200..300, Some(it)) if request.is_repeatable() => Attempt::Lost(connection(it)),
             _ => Attempt::Decided(response),
         }
+    }
+
+    /// Another server may still have such an address, so its certificate must not end a call.
+    fn is_announced(&self, peer: &Peer) -> bool {
+        self.masters[self.known..].contains(&peer.address)
     }
 
     fn has_several(&self) -> bool {
@@ -477,7 +485,7 @@ impl Client {
                         search.next = redirect_target(&response.headers).map(Peer::any);
                         Cause::Status(response)
                     }
-                    Err(SendError::Invalid(it)) => {
+                    Err(SendError::Invalid(it)) if !self.is_announced(&peer) => {
                         return Err(Error::Invalid(format!("{peer}: {it}")));
                     }
                     Err(_) if has_answer => cause,

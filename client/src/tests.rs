@@ -84,6 +84,17 @@ async fn a_master_of_an_earlier_release_has_no_usage() {
 }
 
 #[tokio::test]
+async fn an_announced_address_is_tried_but_not_listed() {
+    let (old, new) = (Master::start(&["503|"]).await, Master::start(&["200|"]).await);
+    let mut client = old.client();
+    client.add_announced(&[old.address.clone(), new.address.clone()]);
+    client.send(Request::get("/x")).await.unwrap();
+    assert_eq!(client.masters(), [old.address.as_str()]);
+    client.add_master(&new.address);
+    assert_eq!(client.masters(), [old.address, new.address]);
+}
+
+#[tokio::test]
 async fn a_request_is_repeated_only_if_that_is_safe() {
     let cases = [
         (write(), vec!["503|", "307|", "202|"], "---", "ok"),
