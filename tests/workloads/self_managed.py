@@ -299,15 +299,18 @@ class Cluster(Deployment):
     def change_addresses(self) -> None:
         """Each master still runs at its old, disconnected address until the manual restarts it."""
         ids = sorted(it["id"] for it in query("server list"))
+        steps = blocks("operate/masters.md#Change addresses")
+        before, on_masters, on_client = (
+            re.sub(r"(\d)=", lambda it: f"{ids[int(it[1]) - 1]}=", step)
+            for step in (it.replace("10.1.0.", "192.0.2.3") for it in steps)
+        )
+        self.follow(before)
         for old, new in zip(self.masters, MOVED_MASTERS, strict=True):
             hosts.unplug(old)
             hosts.connect(new)
             Path("/run/hosts", old).rename(f"/run/hosts/{new}")
             self.units[new, "holdfast-master"] = self.units.pop((old, "holdfast-master"))
         self.masters = list(MOVED_MASTERS)
-        steps = blocks("operate/masters.md#Change addresses")
-        on_masters, on_client = (it.replace("10.1.0.", "192.0.2.3") for it in steps)
-        on_masters = re.sub(r"(\d)=", lambda it: f"{ids[int(it[1]) - 1]}=", on_masters)
         for host in self.masters:
             for line in on_masters.strip().splitlines():
                 self.run_on(host, line)

@@ -245,7 +245,7 @@ fn save_copies(config: &File, name: &str, files: &[&(PathBuf, String)]) -> Resul
         if !files.iter().all(|(path, text)| has(path, text)) {
             print_line(&format!(
                 "{name} keeps the authorities and the secret that it has had since the last import \
-                 of this file; to undo that, first run: holdfast context remove {name}"
+                 of this file; to discard those, remove the context and import it again"
             ))?;
         }
         return Ok(());

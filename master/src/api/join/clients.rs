@@ -11,7 +11,6 @@ use schema::{AnnounceAddresses, ConnectionSettings, ReportTimer, TimerStatus, bu
 
 use super::{body, refuse_options};
 use crate::api::app::App;
-use crate::api::cluster::acls::principals;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
@@ -120,7 +119,10 @@ pub(crate) async fn report(app: &App, request: &mut ApiRequest) -> Result<Respon
 
 pub(crate) async fn timers(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     refuse_options(request)?;
-    principals::authorize(app, request)?;
+    let caller = request.principal.as_ref();
+    if !app.config.authorizer.may_replace(caller) {
+        return Err(Forbidden::of(caller, "list", "the timers; that needs 'manage_acls'").into());
+    }
     let state = app.view(request, Consistency::Linearizable).await?.state;
     let (step, current) = (rotation(app).await?.map(|it| it.step), addresses(app));
     let announced = state.announced_addresses(&current);

@@ -4,11 +4,12 @@
 //! - `lines/`: parses script lines into commands
 //! - `rig.rs`, `corrupt.rs`: build states without a script
 //! - `model.rs`, `machine/`, `sums.rs`, `task_records.rs`: property tests
-//! - `field_reports.rs`, `limits.rs`, `keys.rs`, `tokens.rs`, `retention.rs`: cases that do not
-//!   suit a script
+//! - `field_reports.rs`, `limits.rs`, `keys.rs`, `tokens.rs`, `clients.rs`, `retention.rs`: cases
+//!   that do not suit a script
 //! - `compat.rs`, `messages.rs`, `damaged.rs`: old and corrupt log entries and snapshots
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
+mod clients;
 mod compat;
 mod corrupt;
 mod damaged;

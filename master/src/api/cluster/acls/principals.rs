@@ -276,7 +276,7 @@ pub(super) fn is_from_init(app: &App, name: &Principal) -> bool {
         && !authorizer.may_replace(subject)
 }
 
-pub(crate) fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
+pub(super) fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
     let principal = request.principal.as_ref();
     let denied =
         || Forbidden::of(principal, "manage", "principals or teams; that needs 'manage_acls'");
