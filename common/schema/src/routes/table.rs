@@ -22,8 +22,8 @@ const LOST: &str = "Proceeds only while `doctor` advises this step, for the loss
                     one is given. Confirms that its machine is off.";
 const FORCE_STOP: &str = "Overrides the disruption budget.";
 const FORCE_DESTROY: &str = "Also destroys or trashes a volume whose directory is missing.";
-const JOIN_DRY_RUN: &str = "Only checks the join, and returns a `DryRun`. With a token for a master \
-                            and an agent, checks the agent as if its master had joined.";
+const JOIN_DRY_RUN: &str = "Only checks the join, and returns a `DryRun`. With a token for a \
+                            master and an agent, checks the agent as if its master had joined.";
 const TOO_LATE: &str = "The state is `FINISHED` if it was too late.";
 
 routes! {

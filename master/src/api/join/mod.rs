@@ -34,7 +34,7 @@ use crate::state::State;
 use crate::state::agents::tokens::{Token, TokenCommand, TokenRefusal};
 use crate::state::command::{CommandKind, Rejection, level};
 
-pub(super) fn wall_time() -> Timestamp {
+fn wall_time() -> Timestamp {
     Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 

@@ -11,7 +11,6 @@ use resources::types::id::{AgentId, CheckpointId};
 use schema::{Absence, AbsenceCause, RefusedAgent, build};
 use tokio::time::Instant;
 
-use crate::api::join::wall_time;
 use crate::leader::View;
 use crate::state::command::SourceAddr;
 
@@ -58,7 +57,7 @@ impl Refusals {
         }
         let agent = view.state.agent(&AgentId::parse(&absence.agent_id).ok()?)?;
         // A refusal from before the last contact has been overcome, possibly under another leader.
-        let silence = wall_time().since(view.silence(agent).0);
+        let silence = view.wall.since(view.silence(agent).0);
         let is_current = |(age, _): &(Duration, String)| *age <= silence;
         let own = self.last(&Caller::Agent(agent.checkpoint_id.clone())).filter(is_current);
         let by_address = own.is_none();

@@ -208,7 +208,7 @@ async fn hosts_and_teams_change_without_a_restart() {
     assert_eq!(cluster.agent_of_instance(), agent);
 
     cluster.work.run(&format!("agent gone {agent} --yes"));
-    cluster.wait_for("token list", " revoked", 2).await;
+    cluster.wait_for("token list", " revoked", 3).await;
 
     let token = cluster.work.run("token create --host 127.0.0.10");
     cluster.stop("agent", "127.0.0.4");
