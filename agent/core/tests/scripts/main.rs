@@ -8,6 +8,7 @@
 //! ROLE ID MB` and `SEQ[=ID] launch …`, separated by `|`. The commands for tasks are in `tasks.rs`.
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
+mod allegiance;
 mod tasks;
 
 use std::collections::BTreeMap;

@@ -282,10 +282,10 @@ impl Reader {
         state.cluster_id = head.cluster_id;
         state.incarnation = head.incarnation;
         state.is_restored = head.is_restored;
-        state.standing = head.standing;
         state.clock = head.clock;
         state.leader = head.leader;
         state.masters = head.masters;
+        state.standing = head.standing;
         state.declarations = head.declarations;
         state.addons.restore = head.restore;
         state.addons.lost_terms = head.lost_terms;
