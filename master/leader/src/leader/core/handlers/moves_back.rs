@@ -73,8 +73,8 @@ impl Core {
     }
 }
 
-/// Returns the source and the volumes of the move that a call starts, if that move destroys a copy
-/// on its target.
+/// Returns the source of the move that a call starts, and its volumes whose old copies that move
+/// destroys, if there are any.
 fn source_of_move_back(state: &State, request: &Request) -> Option<(AgentId, Vec<Resource>)> {
     let Mutation::Admin(CommandKind::Move(
         MoveCommand::Start(wanted) | MoveCommand::Drain(_, DrainAction::Move(wanted)),
@@ -82,10 +82,11 @@ fn source_of_move_back(state: &State, request: &Request) -> Option<(AgentId, Vec
     else {
         return None;
     };
-    state.copies_lost_by_move(wanted).first()?;
-    let mut volumes = state.agent(&wanted.source)?.resources_to_move(&wanted.subject);
-    volumes.retain(Resource::is_persistent_volume);
-    Some((wanted.source.clone(), volumes))
+    let (source, old) = (state.agent(&wanted.source)?, state.copies_lost_by_move(wanted));
+    let current = old
+        .iter()
+        .filter_map(|it| source.total.find_volume(it.reservation_role()?, it.volume_id()?));
+    (!old.is_empty()).then(|| (source.id.clone(), current.cloned().collect()))
 }
 
 fn refuse(call_id: CallId, failure: ProposeFailure) -> Action {
