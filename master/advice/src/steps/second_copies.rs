@@ -19,17 +19,18 @@ fn compare() -> Step {
     Action::Manual.step("compare them with `holdfast volume export`")
 }
 
+/// Returns the volume that has taken the id of a copy on another agent. Visits every agent.
+fn replacement<'a>(state: &'a State, copy: &VolumeCopy<'_>) -> Option<VolumeCopy<'a>> {
+    let (role, id) = (copy.volume.reservation_role()?, copy.volume.volume_id()?);
+    let others = state.agents().filter(|it| it.id != copy.agent.id);
+    let named = others.filter_map(|it| Some(state.copy_of(it, it.total.find_volume(role, id)?)));
+    let kept = named.filter(|it| !it.state.is_given_up());
+    kept.max_by_key(|it| it.volume.reservations == copy.volume.reservations)
+}
+
 /// Describes a copy that was set aside, as when its agent returns after a restore elsewhere.
 pub(super) fn returned_copy(state: &State, copy: &VolumeCopy<'_>) -> Remedy {
-    let others = state.agents().filter(|it| it.id != copy.agent.id).filter_map(|other| {
-        let (role, id) = (copy.volume.reservation_role()?, copy.volume.volume_id()?);
-        Some(state.copy_of(other, other.total.find_volume(role, id)?))
-    });
-    let kept = others.filter(|it| !it.state.is_given_up());
-    let Some(other) = kept.max_by_key(|it| it.volume.reservations == copy.volume.reservations)
-    else {
-        return spared_copy(copy);
-    };
+    let Some(other) = replacement(state, copy) else { return spared_copy(copy) };
     let steps = if [copy, &other].iter().any(|it| !it.agent.presence.is_present()) {
         vec![Action::Manual.step("bring back both agents, and then compare the two")]
     } else if !copy.is_available {
@@ -52,9 +53,11 @@ fn keep(state: &State, kept: &VolumeCopy<'_>, other: &VolumeCopy<'_>) -> Step {
         let all = all.filter(|it| it.reservations == kept.volume.reservations);
         Vec::from_iter(all.map(|it| state.copy_of(copy.agent, it)).filter(is_wanted))
     });
+    // A copy that has a replacement of its own needs a choice first, and has a remedy for that.
     let is_apart = |it: &&VolumeCopy<'_>| {
         it.is_available
             && parts[0].iter().all(|own| own.volume.volume_id() != it.volume.volume_id())
+            && !(it.is_set_aside && replacement(state, it).is_some())
     };
     let command = match parts[1].iter().find(is_apart) {
         Some(rest) if rest.is_set_aside => format!("restore {}", path(rest)),
