@@ -1,6 +1,7 @@
 //! Measures the state's memory per idle agent, reservation, volume and settled operation, as growth
-//! in resident size. That includes allocator overhead. Nothing is freed between measurements. Run
-//! it with `cargo bench -p holdfast-master-leader --bench memory`.
+//! in resident size, and the CPU time to make each. The size includes allocator overhead, and
+//! nothing is freed between measurements. Run it with
+//! `cargo bench -p holdfast-master-leader --bench memory`.
 #![allow(clippy::unwrap_used, reason = "a benchmark stops where it fails")]
 #![expect(clippy::print_stdout, reason = "the numbers are the output")]
 
@@ -9,9 +10,10 @@ mod rig;
 
 use std::fs;
 use std::sync::Arc;
+use std::time::Duration;
 
-use master_leader::state::OperationState;
 use master_leader::state::command::{CommandKind, Response, limits};
+use master_leader::state::{LEVEL, OperationState};
 use mimalloc::MiMalloc;
 use resources::operation::Operation;
 use resources::resource::value::{Range, Ranges, Scalar, Value};
@@ -20,6 +22,7 @@ use resources::resource::{
 };
 use resources::types::id::AgentId;
 use resources::types::role::Role;
+use rustix::time::{ClockId, clock_gettime};
 
 use self::rig::Log;
 
@@ -39,11 +42,16 @@ fn resident() -> u64 {
     statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * PAGE_BYTES
 }
 
-/// Runs `make`, which creates `count` items, and prints the bytes per item.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
+}
+
+/// Runs `make`, which creates `count` items, and prints the bytes and the CPU time per item.
 fn measure(label: &str, count: u64, make: impl FnOnce()) {
-    let before = resident();
+    let (before, start) = (resident(), cpu_time());
     make();
-    println!("{:>6} B  {label}", (resident().saturating_sub(before)) / count);
+    let nanos = cpu_time().saturating_sub(start).as_nanos() / u128::from(count);
+    println!("{:>6} B {nanos:>6} ns  {label}", (resident().saturating_sub(before)) / count);
 }
 
 struct Cluster {
@@ -115,6 +123,8 @@ fn volume(number: u64) -> Resource {
 fn main() {
     let mut cluster =
         Cluster { log: Log::new(declared()), order_counts: Vec::new(), operations: 0 };
+    let (response, _) = cluster.log.apply(CommandKind::RaiseLevel { level: LEVEL });
+    assert_eq!(response, Response::Done);
     measure("an idle agent", AGENTS, || (0..AGENTS).for_each(|number| cluster.register(number)));
 
     // Fill the table of settled operations first, so that it does not grow in later measurements.
