@@ -45,8 +45,9 @@ pub(super) async fn ask<T: DeserializeOwned>(
 fn address_of<'a>(cx: &Context, member: &'a Member) -> Result<Option<&'a str>, String> {
     match &member.advertise {
         _ if cx.server.iter().any(|own| own.id == member.id) => Ok(None),
-        // Waiting for a master that is known to be down would delay every refresh.
-        Some(address) if member.answering != Some(false) => Ok(Some(address)),
+        // Waiting for a master that is known to be down would delay every refresh. Without a leader
+        // it is asked anyway, because it may have one, or may only be untrusted.
+        Some(address) if member.answering != Some(false) || cx.api.is_stale() => Ok(Some(address)),
         _ => Err("no contact".to_owned()),
     }
 }
