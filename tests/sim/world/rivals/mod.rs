@@ -120,7 +120,13 @@ impl World {
         }
         self.write(it, &newer)?;
         former.iter().for_each(|id| self.retire(&master::name(*id)));
-        if matches!(self.standing_of(&newer), Some(Standing::Yielding(_))) {
+        // A report of the former masters may still be on its way.
+        let yields =
+            |world: &Self| matches!(world.standing_of(&newer), Some(Standing::Yielding(_)));
+        self.wait(it, "all agents return or a claim is needed", |world, _| {
+            world.has_all_agents(&newer) || yields(world)
+        })?;
+        if yields(self) {
             it.is_settled = true;
             self.claim(it, &newer)?;
             it.covered.insert("claims after a split");
