@@ -12,7 +12,7 @@
 //! - [`config`]: flags and their validation
 //! - [`keyring`]: the key file, and the encryption of secrets
 //! - [`offline`]: backup, recovery and dumps of a stopped master
-//! - [`rotated_secrets`]: this master's copy of the secrets that replace its credentials file's
+//! - `rotated_secrets`: this master's copy of the secrets that replace its credentials file's
 //! - `authorities`: renews this master's certificates, and rotates their authorities
 //! - `background`: the tasks that run beside the API
 //! - `recovery_report`: the report that `holdfast recover` leaves
@@ -28,7 +28,7 @@ pub mod keyring;
 pub mod offline;
 mod process;
 mod recovery_report;
-pub mod rotated_secrets;
+mod rotated_secrets;
 
 pub mod api;
 mod metrics;

@@ -9,7 +9,7 @@ use agent_protocol::rotated::RotatedSecrets;
 use crate::authorities::store;
 
 /// The name of the file.
-pub const FILE: &str = "rotated-secrets.json";
+pub(crate) const FILE: &str = "rotated-secrets.json";
 
 /// Reads the copy. A missing file is empty.
 pub(crate) fn read(issuer_dir: &Path) -> Result<RotatedSecrets, String> {
@@ -30,14 +30,6 @@ pub(crate) fn merge(issuer_dir: &Path, secrets: &RotatedSecrets) -> Result<Rotat
         store::write(&issuer_dir.join(FILE), &render(&all))?;
     }
     Ok(all)
-}
-
-/// Adds the later secrets in the text of another master's copy.
-///
-/// # Errors
-/// Fails if either copy is malformed, or this one cannot be written.
-pub fn merge_file(issuer_dir: &Path, text: &str) -> Result<(), String> {
-    merge(issuer_dir, &parse(text).map_err(|reason| format!("{FILE}: {reason}"))?).map(drop)
 }
 
 pub(crate) fn render(secrets: &RotatedSecrets) -> String {
@@ -64,7 +56,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let add = |name: &str, version: u64, digit: &str| {
             let text = serde_json::json!({name: {"version": version, "digest": digit.repeat(64)}});
-            merge_file(dir.path(), &text.to_string())
+            merge(dir.path(), &parse(&text.to_string())?)
         };
         for (name, version, digit) in [("operator", 2, "a"), ("operator", 1, "b"), ("join", 1, "c")]
         {

@@ -60,7 +60,10 @@ impl ::prost::Name for Fence {
 /// Agent to master.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentEnvelope {
-    #[prost(oneof = "agent_envelope::Message", tags = "1, 2, 3, 4, 5, 6, 11, 55, 7, 8, 9, 10, 12")]
+    #[prost(
+        oneof = "agent_envelope::Message",
+        tags = "1, 2, 3, 4, 5, 6, 11, 55, 7, 8, 9, 10, 12"
+    )]
     pub message: ::core::option::Option<agent_envelope::Message>,
 }
 /// Nested message and enum types in `AgentEnvelope`.
@@ -279,7 +282,17 @@ pub struct VolumeUsage {
 }
 /// Nested message and enum types in `VolumeUsage`.
 pub mod volume_usage {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Enforcement {
         None = 0,
@@ -521,7 +534,10 @@ pub struct Report {
     pub upto: u64,
     /// Error messages by sequence number.
     #[prost(btree_map = "uint64, string", tag = "2")]
-    pub failures: ::prost::alloc::collections::BTreeMap<u64, ::prost::alloc::string::String>,
+    pub failures: ::prost::alloc::collections::BTreeMap<
+        u64,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for Report {
     const NAME: &'static str = "Report";
@@ -883,7 +899,17 @@ pub struct TransferReport {
 }
 /// Nested message and enum types in `TransferReport`.
 pub mod transfer_report {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Status {
         Running = 0,
@@ -991,7 +1017,17 @@ pub struct StopNotice {
 }
 /// Nested message and enum types in `StopNotice`.
 pub mod stop_notice {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Reason {
         Restart = 0,
@@ -1130,7 +1166,17 @@ pub struct Refused {
 }
 /// Nested message and enum types in `Refused`.
 pub mod refused {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Retry {
         Unspecified = 0,
@@ -1343,10 +1389,10 @@ pub mod agent_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct AgentServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1385,13 +1431,14 @@ pub mod agent_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AgentServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1433,13 +1480,21 @@ pub mod agent_service_client {
             tonic::Response<tonic::codec::Streaming<super::MasterEnvelope>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.agent.AgentService/Session");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.agent.AgentService/Session",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.agent.AgentService", "Session"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.agent.AgentService", "Session"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -1452,7 +1507,7 @@ pub mod agent_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AgentServiceServer.
@@ -1461,7 +1516,8 @@ pub mod agent_service_server {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::MasterEnvelope, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         async fn session(
             &self,
@@ -1489,7 +1545,10 @@ pub mod agent_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1544,18 +1603,26 @@ pub mod agent_service_server {
                 "/holdfast.agent.AgentService/Session" => {
                     #[allow(non_camel_case_types)]
                     struct SessionSvc<T: AgentService>(pub Arc<T>);
-                    impl<T: AgentService> tonic::server::StreamingService<super::AgentEnvelope> for SessionSvc<T> {
+                    impl<
+                        T: AgentService,
+                    > tonic::server::StreamingService<super::AgentEnvelope>
+                    for SessionSvc<T> {
                         type Response = super::MasterEnvelope;
                         type ResponseStream = T::SessionStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::AgentEnvelope>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::AgentEnvelope>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as AgentService>::session(&inner, request).await };
+                            let fut = async move {
+                                <T as AgentService>::session(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1581,16 +1648,25 @@ pub mod agent_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -1620,10 +1696,10 @@ pub mod record_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Serves an agent that has lost its checkpoint, with the metadata and redirects of a session.
     /// FAILED_PRECONDITION and PERMISSION_DENIED are final.
     #[derive(Debug, Clone)]
@@ -1664,13 +1740,14 @@ pub mod record_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RecordServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1709,13 +1786,21 @@ pub mod record_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RecordRequest>,
         ) -> std::result::Result<tonic::Response<super::AgentRecord>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.agent.RecordService/Fetch");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.agent.RecordService/Fetch",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.agent.RecordService", "Fetch"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.agent.RecordService", "Fetch"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1728,7 +1813,7 @@ pub mod record_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RecordServiceServer.
@@ -1762,7 +1847,10 @@ pub mod record_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1817,16 +1905,22 @@ pub mod record_service_server {
                 "/holdfast.agent.RecordService/Fetch" => {
                     #[allow(non_camel_case_types)]
                     struct FetchSvc<T: RecordService>(pub Arc<T>);
-                    impl<T: RecordService> tonic::server::UnaryService<super::RecordRequest> for FetchSvc<T> {
+                    impl<
+                        T: RecordService,
+                    > tonic::server::UnaryService<super::RecordRequest> for FetchSvc<T> {
                         type Response = super::AgentRecord;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RecordRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RecordService>::fetch(&inner, request).await };
+                            let fut = async move {
+                                <T as RecordService>::fetch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1852,16 +1946,25 @@ pub mod record_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2031,10 +2134,10 @@ pub mod name_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct NameServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2073,13 +2176,14 @@ pub mod name_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NameServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2121,13 +2225,21 @@ pub mod name_service_client {
             tonic::Response<tonic::codec::Streaming<super::NamesUpdate>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.agent.NameService/Watch");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.agent.NameService/Watch",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.agent.NameService", "Watch"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.agent.NameService", "Watch"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -2140,7 +2252,7 @@ pub mod name_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NameServiceServer.
@@ -2149,7 +2261,8 @@ pub mod name_service_server {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::NamesUpdate, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         async fn watch(
             &self,
@@ -2177,7 +2290,10 @@ pub mod name_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2232,18 +2348,26 @@ pub mod name_service_server {
                 "/holdfast.agent.NameService/Watch" => {
                     #[allow(non_camel_case_types)]
                     struct WatchSvc<T: NameService>(pub Arc<T>);
-                    impl<T: NameService> tonic::server::StreamingService<super::NamesRequest> for WatchSvc<T> {
+                    impl<
+                        T: NameService,
+                    > tonic::server::StreamingService<super::NamesRequest>
+                    for WatchSvc<T> {
                         type Response = super::NamesUpdate;
                         type ResponseStream = T::WatchStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::NamesRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::NamesRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as NameService>::watch(&inner, request).await };
+                            let fut = async move {
+                                <T as NameService>::watch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2269,16 +2393,25 @@ pub mod name_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2448,10 +2581,10 @@ pub mod principal_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct PrincipalServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2490,13 +2623,14 @@ pub mod principal_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PrincipalServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2539,12 +2673,18 @@ pub mod principal_service_client {
             tonic::Response<tonic::codec::Streaming<super::PrincipalsUpdate>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/holdfast.agent.PrincipalService/Watch");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.agent.PrincipalService/Watch",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("holdfast.agent.PrincipalService", "Watch"));
@@ -2555,12 +2695,18 @@ pub mod principal_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::AccessReport>,
         ) -> std::result::Result<tonic::Response<super::AccessReported>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/holdfast.agent.PrincipalService/Report");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.agent.PrincipalService/Report",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("holdfast.agent.PrincipalService", "Report"));
@@ -2571,16 +2717,23 @@ pub mod principal_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::TrustReport>,
         ) -> std::result::Result<tonic::Response<super::TrustUpdate>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/holdfast.agent.PrincipalService/AwaitRotation",
             );
             let mut req = request.into_request();
             req.extensions_mut()
-                .insert(GrpcMethod::new("holdfast.agent.PrincipalService", "AwaitRotation"));
+                .insert(
+                    GrpcMethod::new("holdfast.agent.PrincipalService", "AwaitRotation"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -2593,7 +2746,7 @@ pub mod principal_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PrincipalServiceServer.
@@ -2602,7 +2755,8 @@ pub mod principal_service_server {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::PrincipalsUpdate, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends the accounts and rules whenever they differ from those that the agent has.
         async fn watch(
@@ -2641,7 +2795,10 @@ pub mod principal_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2696,14 +2853,16 @@ pub mod principal_service_server {
                 "/holdfast.agent.PrincipalService/Watch" => {
                     #[allow(non_camel_case_types)]
                     struct WatchSvc<T: PrincipalService>(pub Arc<T>);
-                    impl<T: PrincipalService>
-                        tonic::server::ServerStreamingService<super::PrincipalsRequest>
-                        for WatchSvc<T>
-                    {
+                    impl<
+                        T: PrincipalService,
+                    > tonic::server::ServerStreamingService<super::PrincipalsRequest>
+                    for WatchSvc<T> {
                         type Response = super::PrincipalsUpdate;
                         type ResponseStream = T::WatchStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PrincipalsRequest>,
@@ -2740,9 +2899,14 @@ pub mod principal_service_server {
                 "/holdfast.agent.PrincipalService/Report" => {
                     #[allow(non_camel_case_types)]
                     struct ReportSvc<T: PrincipalService>(pub Arc<T>);
-                    impl<T: PrincipalService> tonic::server::UnaryService<super::AccessReport> for ReportSvc<T> {
+                    impl<
+                        T: PrincipalService,
+                    > tonic::server::UnaryService<super::AccessReport> for ReportSvc<T> {
                         type Response = super::AccessReported;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AccessReport>,
@@ -2779,16 +2943,23 @@ pub mod principal_service_server {
                 "/holdfast.agent.PrincipalService/AwaitRotation" => {
                     #[allow(non_camel_case_types)]
                     struct AwaitRotationSvc<T: PrincipalService>(pub Arc<T>);
-                    impl<T: PrincipalService> tonic::server::UnaryService<super::TrustReport> for AwaitRotationSvc<T> {
+                    impl<
+                        T: PrincipalService,
+                    > tonic::server::UnaryService<super::TrustReport>
+                    for AwaitRotationSvc<T> {
                         type Response = super::TrustUpdate;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::TrustReport>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as PrincipalService>::await_rotation(&inner, request).await
+                                <T as PrincipalService>::await_rotation(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -2815,16 +2986,25 @@ pub mod principal_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2923,10 +3103,10 @@ pub mod secret_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct SecretServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2965,13 +3145,14 @@ pub mod secret_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             SecretServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3009,14 +3190,25 @@ pub mod secret_service_client {
         pub async fn fetch(
             &mut self,
             request: impl tonic::IntoRequest<super::SecretsRequest>,
-        ) -> std::result::Result<tonic::Response<super::SecretsResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SecretsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/holdfast.agent.SecretService/Fetch");
+            let path = http::uri::PathAndQuery::from_static(
+                "/holdfast.agent.SecretService/Fetch",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("holdfast.agent.SecretService", "Fetch"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("holdfast.agent.SecretService", "Fetch"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -3029,7 +3221,7 @@ pub mod secret_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SecretServiceServer.
@@ -3061,7 +3253,10 @@ pub mod secret_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3116,16 +3311,23 @@ pub mod secret_service_server {
                 "/holdfast.agent.SecretService/Fetch" => {
                     #[allow(non_camel_case_types)]
                     struct FetchSvc<T: SecretService>(pub Arc<T>);
-                    impl<T: SecretService> tonic::server::UnaryService<super::SecretsRequest> for FetchSvc<T> {
+                    impl<
+                        T: SecretService,
+                    > tonic::server::UnaryService<super::SecretsRequest>
+                    for FetchSvc<T> {
                         type Response = super::SecretsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SecretsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as SecretService>::fetch(&inner, request).await };
+                            let fut = async move {
+                                <T as SecretService>::fetch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3151,16 +3353,25 @@ pub mod secret_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }

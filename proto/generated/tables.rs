@@ -196,6 +196,7 @@ Field { number: 1, name: "orders", key: "\"orders\":", kind: FieldKind::Message(
 ] },
 MessageTable { name: "holdfast.agent.Ping", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "masters", key: "\"masters\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
+Field { number: 2, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(256)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
 MessageTable { name: "holdfast.agent.Pong", has_oneof: false, required: Some(0), fields: &[
 ] },
@@ -207,6 +208,7 @@ MessageTable { name: "holdfast.agent.PrincipalsRequest", has_oneof: false, requi
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "run_rules", key: "\"run_rules\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "settings", key: "\"settings\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 4, name: "secrets", key: "\"secrets\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
 MessageTable { name: "holdfast.agent.PrincipalsUpdate", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "accounts", key: "\"accounts\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },

@@ -15,7 +15,7 @@ const LAYERS: [(&str, &str); 18] = [
     ("master/leader/src/leader", "constraints types core"),
     (
         "master/src",
-        "keyring authorities config recovery_report fitness metrics api \
+        "keyring authorities rotated_secrets config recovery_report fitness metrics api \
          background process offline",
     ),
     (

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use agent_protocol::rotated::AcceptedSecrets;
 use agent_protocol::settings::Applied;
 use edge::capacity::Budget;
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
-use resources::types::id::{AgentId, OperationId, Principal, Term};
+use resources::types::id::{AgentId, LogIndex, OperationId, Principal, Term};
 use tokio::sync::Notify;
 
-use super::cluster::acls::retired::HostSecrets;
 use super::render::feed::Feed;
 use super::render::offers::Offers;
 use super::render::pacing::Pacing;
@@ -27,12 +27,12 @@ use super::request::returns::Returns;
 use super::request::tickets::Tickets;
 use crate::advice::schedulers::Refusals;
 use crate::advice::{Facts, Memories};
-use crate::auth::{Realm, Revocation, Viewer};
+use crate::auth::{Authenticator, Realm, Revocation, Viewer};
 use crate::authorities;
 use crate::config::Config;
 use crate::fitness::Monitor;
 use crate::keyring::Keyring;
-use crate::leader::{Consistency, Handle, ReadFailure, View};
+use crate::leader::{Consistency, Handle, Leadership, ReadFailure, View};
 use crate::metrics::Counters;
 use crate::metrics::SnapshotReport;
 use crate::services::status::ServiceCounts;
@@ -81,6 +81,18 @@ pub(super) struct SettingsState {
     pub(super) changing: tokio::sync::Mutex<()>,
     /// Held while the local copy is written.
     pub(super) storing: Arc<Mutex<()>>,
+}
+
+/// This master's knowledge of the secrets on other hosts.
+#[derive(Default)]
+pub(super) struct HostSecrets {
+    /// The last report of each agent, with this master's leadership at the time. It outlasts the
+    /// session, because versions only rise.
+    pub(super) agents: Mutex<BTreeMap<AgentId, (Leadership, AcceptedSecrets)>>,
+    /// An index at or after each rotation that this master has answered.
+    pub(super) indexes: Mutex<BTreeMap<Principal, (u64, LogIndex)>>,
+    /// The file that joining agents get, with the cached results of its slow hashes.
+    pub(super) template: Mutex<Option<(String, Authenticator)>>,
 }
 
 /// The link between the scheduler of services and the request handlers.

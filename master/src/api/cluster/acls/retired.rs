@@ -6,8 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use agent_protocol::rotated::{AGENT_PREFIX, AcceptedSecrets, Fingerprint, RotatedSecrets};
 use http::header::AUTHORIZATION;
-use parking_lot::Mutex;
-use resources::types::id::{AgentId, LogIndex, Principal};
+use resources::types::id::{AgentId, Principal};
 use resources::types::time::Timestamp;
 use schema::CredentialFaults;
 
@@ -25,18 +24,6 @@ const REPORT_BYTES_MAX: usize = 64 << 10;
 const FILE_TIMEOUT: Duration = Duration::from_secs(1);
 /// An agent may have been cut off for this long before the recorded start of its absence.
 const NOTICE_MAX: Duration = Duration::from_secs(90);
-
-/// This master's knowledge of the secrets on other hosts.
-#[derive(Default)]
-pub(crate) struct HostSecrets {
-    /// The last report of each agent, with this master's leadership at the time. It outlasts the
-    /// session, because versions only rise.
-    agents: Mutex<BTreeMap<AgentId, (Leadership, AcceptedSecrets)>>,
-    /// An index at or after each rotation that this master has answered.
-    indexes: Mutex<BTreeMap<Principal, (u64, LogIndex)>>,
-    /// The file that joining agents get, with the cached results of its slow hashes.
-    template: Mutex<Option<(String, Authenticator)>>,
-}
 
 /// Stores and returns an agent's report.
 pub(crate) fn record(app: &App, agent_id: &AgentId, json: &str) -> AcceptedSecrets {
