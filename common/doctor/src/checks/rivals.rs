@@ -36,8 +36,8 @@ fn finding(rival: &RivalMasters) -> Finding {
         ),
         (true, false, _) => (
             format!(
-                "these masters are a restored copy, and take no agents: they have found that the \
-                 former {other} still lead"
+                "these masters are a restored copy, so they take no agents and change no volumes: \
+                 the former {other} still lead"
             ),
             vec![stop_these, claim],
         ),

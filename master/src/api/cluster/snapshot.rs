@@ -21,6 +21,7 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::Action;
 use crate::leader::Consistency;
+use crate::state::Standing;
 use crate::state::command::restore::RestoreCommand;
 use crate::state::{CommandKind, State};
 
@@ -100,6 +101,14 @@ pub(crate) fn restore_status(
         let text = format!(
             "before anything else, give the master the key for its secrets (see \"Keys\" in \
              docs/backups/restoring.md), because stopped instances cannot start: {error}"
+        );
+        status.steps = schema::Action::Manual.step(text).into();
+    }
+    if let Some(Standing::Yielding(side) | Standing::LeftBehind(side)) = view.state.standing() {
+        let text = format!(
+            "these masters are not the cluster, because the agents follow the masters at {}; \
+             `holdfast doctor` has the steps",
+            side.address
         );
         status.steps = schema::Action::Manual.step(text).into();
     }

@@ -4,7 +4,7 @@
 //!
 //! | standing | cause | consequence |
 //! |---|---|---|
-//! | yielding | the former masters lead, and no majority of agents is back | no more agents |
+//! | yielding | the former masters lead, and most agents are not back | no new agent, no change of data |
 //! | left behind | most agents follow newer masters | no write, and no agent |
 //! | claimed | an operator's decision | they never yield |
 //!
@@ -12,10 +12,12 @@
 
 use agent_protocol::message::Registration;
 use agent_protocol::rivals::{Admits, Label, Side};
+use resources::operation::Operation;
 use resources::types::id::Incarnation;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::command::accept::Step;
 use crate::command::restore::RestoreCommand;
 use crate::command::{CommandKind, Effect, Rejection};
 use crate::{Agent, Moment, State};
@@ -91,7 +93,12 @@ impl State {
         if let CommandKind::RegisterAgent(registration) = kind {
             return self.check_admits(registration);
         }
-        let Some(Standing::LeftBehind(side)) = &self.standing else { return Ok(()) };
+        let side = match &self.standing {
+            Some(Standing::LeftBehind(side)) => side,
+            // The few agents that follow a copy have the cluster's real volumes.
+            Some(Standing::Yielding(side)) if may_lose_data(kind) => side,
+            Some(Standing::Yielding(_) | Standing::Claimed) | None => return Ok(()),
+        };
         let is_allowed = matches!(
             kind,
             CommandKind::AnnounceLeader { .. }
@@ -133,6 +140,31 @@ impl State {
 #[must_use]
 pub fn incarnation_after(last: Incarnation, wall: Timestamp) -> Incarnation {
     Incarnation(last.0.saturating_add(1).max(wall.since(Timestamp::default()).as_secs()))
+}
+
+/// Returns whether a command may remove a volume's data, or lift the holds that protect it.
+fn may_lose_data(kind: &CommandKind) -> bool {
+    if let CommandKind::Accept { accept, .. } = kind {
+        let destroys = |it: &Step| {
+            matches!(it, Step::Operate { operation: Ok(Operation::Destroy { .. }), .. })
+        };
+        return accept.steps.iter().any(destroys);
+    }
+    matches!(
+        kind,
+        CommandKind::Operate { .. }
+            | CommandKind::Transact { .. }
+            | CommandKind::Declare { .. }
+            | CommandKind::Safeguard { .. }
+            | CommandKind::EmptyTrash { .. }
+            | CommandKind::Purge { .. }
+            | CommandKind::Reclaim { .. }
+            | CommandKind::Reconcile { .. }
+            | CommandKind::Move(_)
+            | CommandKind::Backup(_)
+            | CommandKind::Service(_)
+            | CommandKind::Restore(RestoreCommand::Keep { .. } | RestoreCommand::Finish { .. })
+    )
 }
 
 fn not_the_cluster(side: &Side) -> Rejection {
