@@ -131,12 +131,23 @@ fn refused(error: impl std::error::Error) -> Failure {
 /// Writes to a temporary file, verifies it, then renames it into place.
 fn save(output: Output, file: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
+    if holds_keys(file) {
+        let text = "is a keys file, which a restore needs; save the backup under another name";
+        return Err(Failure::Refused(format!("{} {text}", file.display())));
+    }
     // A snapshot holds data that ACLs restrict, so only the owner may read it.
     let draft = durable::Draft::create(file, 0o600).map_err(failed)?;
     draft.file().write_all(bytes).map_err(failed)?;
     let verified = verify(draft.temporary_path())?;
     draft.commit().map_err(failed)?;
     report(output, "saved to", file, verified)
+}
+
+/// Returns whether a file is from `snapshot keys`. For a backup, this reads only the first bytes.
+fn holds_keys(file: &Path) -> bool {
+    let opened = file.is_file().then(|| std::fs::File::open(file).ok()).flatten();
+    let read = |it| serde_json::from_reader::<_, schema::MasterFiles>(std::io::BufReader::new(it));
+    opened.is_some_and(|it| read(it).is_ok_and(|it| !it.files.is_empty()))
 }
 
 fn report(output: Output, verb: &str, file: &Path, verified: Verified) -> Result<(), Failure> {

@@ -103,6 +103,8 @@ impl Secured {
         // The command was killed before its last file.
         fs::remove_file(self.work.path("retried/agent/host.pem")).unwrap();
         assert_eq!(written(), serde_json::json!(["agent/host.pem"]));
+        fs::remove_file(self.work.path("retried/agent/ca.pem")).unwrap();
+        assert_eq!(written()[0], "agent/ca.pem");
         let token = self.work.run("token create --host 127.0.0.20");
         self.work.run(&self.join_line("127.0.0.1", &token, "reinstalled"));
         self.work.assert_fails(line, "was revoked");

@@ -25,6 +25,7 @@ async fn one_master_is_restored_and_the_others_join() {
     fs::write(it.work.path("backups/torn"), "holdfast snapshot 1\n").unwrap();
     it.work.assert_fails("snapshot keys keys --credential out/clients/join.json", "403");
     it.work.run("snapshot keys keys");
+    it.work.assert_fails("snapshot save keys", "is a keys file");
     let rehearsal = it.work.run("drill restore out/backups --keys keys");
     assert!(rehearsal.contains("backups/newer") && rehearsal.contains("1 service"), "{rehearsal}");
     it.work.assert_fails("drill restore out/backups/torn --keys keys", "backup: ");

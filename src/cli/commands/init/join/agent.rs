@@ -79,7 +79,9 @@ pub(super) async fn join(session: &Session<'_>, token: JoinToken) -> Result<Join
     } else {
         (token, flags.port)
     };
-    let is_done = take_own_certificate(&mut identity, &token) && old.is_some();
+    // The manual has the authorities removed after a missed rotation.
+    let has_files = old.is_some() && flags.out.join(AUTHORITIES).exists();
+    let is_done = take_own_certificate(&mut identity, &token) && has_files;
     let has_run = identity.certificate.is_some();
     if is_done {
         check_own_files(old.as_ref().and_then(|it| it.get("listen")?.as_str()))?;
