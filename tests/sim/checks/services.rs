@@ -42,6 +42,8 @@ pub(crate) struct ServiceObservations {
     pub(crate) restarts: u64,
     /// The situations of `borrower::REQUIRED` that some state has shown.
     pub(crate) reached: BTreeSet<&'static str>,
+    /// The agents that were named as the target of a move of the borrower's instances.
+    pub(crate) named_targets: BTreeSet<String>,
     /// The last log position that was checked.
     checked: LogIndex,
 }

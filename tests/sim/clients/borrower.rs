@@ -21,7 +21,7 @@ use crate::clients::leader::LeaderClient;
 use crate::clients::operator::ClientContext;
 
 const ROLE: &str = "lent";
-const SERVICE: &str = "store";
+pub(crate) const SERVICE: &str = "store";
 const PAUSE: Duration = Duration::from_millis(40);
 const SPREAD: &str = "spread reservations with volumes";
 const BORROWED: &str = "instances on borrowed volumes";
@@ -141,7 +141,9 @@ pub(crate) fn check(state: &State, seen: &mut ServiceObservations) -> Result<(),
             }
         }
     }
-    if homes.len() == 2 && homes[0] != homes[1] {
+    // A named target overrides the declared spread.
+    if homes.len() == 2 && (homes[0] != homes[1] || seen.named_targets.contains(homes[0].as_str()))
+    {
         seen.reached.insert(SPREAD);
     } else if !homes.is_empty() || seen.reached.contains(SPREAD) {
         return Err(format!("the two declared volumes are on {homes:?}"));

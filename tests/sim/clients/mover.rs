@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use crate::checks::Violation;
 use crate::checks::moves::{ROLE, WHOLE_ROLE};
+use crate::clients::borrower;
 use crate::clients::http::{HttpRequest, HttpResponse};
 use crate::clients::leader::LeaderClient;
 use crate::clients::operator::ClientContext;
@@ -111,6 +112,9 @@ impl Mover {
         body["grace"] = json!(format!("{}ms", self.random.random_range(0..3_000)));
         if self.random.random_bool(0.5) {
             body["to"] = json!(agent_id);
+            if body["instance"].as_str().is_some_and(|it| it.starts_with(borrower::SERVICE)) {
+                self.shared.observations.lock().services.named_targets.insert(agent_id.to_owned());
+            }
         }
         let response = self.send(HttpRequest::post(PATH, &body)).await?;
         if response.text().contains("Invalid move") { Err(response.text()) } else { Ok(()) }
