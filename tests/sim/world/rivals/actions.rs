@@ -170,7 +170,7 @@ fn recovered_files(image: BTreeMap<PathBuf, Vec<u8>>, seed: u64) -> BTreeMap<Pat
     for (path, mut bytes) in image {
         // The command expects journals of the real size, and zeros are free space.
         if path.extension().is_some_and(|it| it == "journal") {
-            let size = usize::try_from(raft::Limits::default().journal_bytes).unwrap();
+            let size = raft::Limits::default().journal_bytes;
             bytes.resize(size.max(bytes.len()), 0);
         }
         let path = dir.path().join(path);
