@@ -186,6 +186,18 @@ fn a_deleted_service_without_volumes_leaves_nothing() {
 }
 
 #[test]
+fn an_instance_that_was_replaced_during_a_deletion_returns_to_its_volume() {
+    let mut world = World::at_level(master_leader::state::LEVEL, &["rack:a", "rack:b"]);
+    world.deploy(&json!({"instances": 1}));
+    let before = [world.reserved(0), world.reserved(1)];
+    world.request(ServiceAction::Delete { deletes_volumes: false }).unwrap();
+    world.replace("db-0", false).unwrap();
+    world.deploy(&json!({"instances": 1}));
+    assert_eq!([world.reserved(0), world.reserved(1)], before);
+    assert_eq!(world.status()["state"], "ready");
+}
+
+#[test]
 fn images_and_task_extras_need_an_upgraded_agent() {
     needs_an_upgraded_agent(&json!({"image": "redis:7"}));
     needs_an_upgraded_agent(&json!({"stop": {"signal": "SIGINT"}}));

@@ -158,6 +158,7 @@ pub const HEALING: u32 = SELF_MANAGEMENT;
 /// - The trash keeps a last copy in `apply` too, and a move back takes only the moved volumes.
 /// - A confirmed CREATE or DESTROY ends the unavailability of that name.
 /// - `--keep recovered` gives up the copy of one agent.
+/// - A service that is applied during its deletion takes back the volumes of replaced instances.
 pub const VOLUME_RECORDS: u32 = 18;
 /// The reports of timers, and the announcement of new addresses.
 pub const CLIENT_RECORDS: u32 = VOLUME_RECORDS;

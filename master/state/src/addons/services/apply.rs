@@ -17,6 +17,7 @@ use super::{FAILOVER_TIMEOUT, Revised, framework_name};
 use crate::command::service::{ServiceChange, ServiceRefusal};
 use crate::command::{Code, level};
 use crate::command::{Effect, Response, Subscription};
+use crate::values::CopyState;
 use crate::{Moment, State};
 
 /// Maximum number of services, including deleted ones that still have volumes.
@@ -210,6 +211,17 @@ impl State {
             service.keep_unchanged(self, |_| true);
         }
         (service.lifecycle, service.principal) = (Lifecycle::Active, principal.cloned());
+        // A replacement during a deletion has kept the volumes, so the instance goes back to them
+        // instead of starting empty beside them.
+        for site in sites.iter().filter(|_| !is_active && self.has_volume_records()) {
+            let Some(agent) = self.agent(&site.agent_id) else { continue };
+            let mut states =
+                old.volumes(self, site).into_iter().map(|it| self.copy_state(agent, it.1));
+            if states.any(|it| matches!(it, CopyState::Current | CopyState::Lost)) {
+                let place = (site.index, &site.checkpoint_id);
+                service.abandoned.retain(|it| (it.index, &it.checkpoint_id) != place);
+            }
+        }
         let mut all_lost = service.clone();
         all_lost.discard_lost(self, &sites, &old.definition);
         self.check_unprotected(&all_lost)?;
