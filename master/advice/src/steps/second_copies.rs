@@ -15,10 +15,6 @@ fn path(copy: &VolumeCopy<'_>) -> String {
     names((copy.agent, copy.volume)).join("/")
 }
 
-fn compare() -> Step {
-    Action::Manual.step("compare them with `holdfast volume export`")
-}
-
 /// Returns the volume that has taken the id of a copy on another agent. Visits every agent.
 fn replacement<'a>(state: &'a State, copy: &VolumeCopy<'_>) -> Option<VolumeCopy<'a>> {
     let (role, id) = (copy.volume.reservation_role()?, copy.volume.volume_id()?);
@@ -38,7 +34,9 @@ pub(super) fn returned_copy(state: &State, copy: &VolumeCopy<'_>) -> Remedy {
     } else if !other.is_available {
         vec![keep(state, copy, &other)]
     } else {
-        vec![compare(), keep(state, &other, copy), keep(state, copy, &other)]
+        let text = "compare both with `holdfast volume export`, and then either destroy this one, \
+                    or destroy the other and restore this one";
+        vec![Action::Manual.step(text), keep(state, &other, copy), keep(state, copy, &other)]
     };
     let detail = format!("volume {} has its id, and may lack its data", path(&other));
     Remedy::new(RemedyTopic::Other, path(copy), steps).because(detail)
@@ -79,7 +77,8 @@ pub(super) fn diverged(adviser: &Adviser<'_>) -> Vec<Remedy> {
     let volumes = adviser.view.state.diverged_copies().filter(|it| it.iter().all(is_listed));
     let remedies = volumes.take(REMEDIES_MAX).map(|copies| {
         let all = Vec::from_iter(copies.iter().map(path));
-        let steps = Vec::from_iter([compare()].into_iter().chain(all.iter().map(|it| destroy(it))));
+        let compare = Action::Manual.step("compare them with `holdfast volume export`");
+        let steps = Vec::from_iter([compare].into_iter().chain(all.iter().map(|it| destroy(it))));
         let detail = format!("{} are copies of one volume; keep one", all.join(" and "));
         Remedy::new(RemedyTopic::Other, &all[0], steps).because(detail)
     });
