@@ -4,7 +4,7 @@
 //!
 //! | standing | cause | consequence |
 //! |---|---|---|
-//! | yielding | the former masters lead, and most agents are not back | no new agent, no change of data |
+//! | yielding | the former masters lead, and most agents are not back | no new agent, no deletion |
 //! | left behind | most agents follow newer masters | no write, and no agent |
 //! | claimed | an operator's decision | they never yield |
 //!
