@@ -91,7 +91,8 @@ service scale db 0 --wait";
 
 const AFTER_RESTORE: &str = "\
 ! restore keep web/v --agent S0 --yes
-restore finish --force --yes";
+restore finish --force --yes
+restore claim --yes";
 
 /// The commands that may share their key with others.
 const SCOPED: [&str; 3] = ["agent reconcile", "backup create", "backup delete"];
