@@ -43,8 +43,9 @@ impl RoutineOperator {
             if self.random.random_ratio(1, 8) {
                 self.operate(1..2).await?;
             }
-            let report: RestoreReport =
-                serde_json::from_value(self.get("/restore").await?).unwrap();
+            // The route would only ask for the secrets' key, which no simulated master has.
+            let status = master_advice::restore::report(&self.leader_view().await.1);
+            let report: RestoreReport = serde_json::from_value(serde_json::json!(status)).unwrap();
             if !report.status.open {
                 return Ok(());
             }
