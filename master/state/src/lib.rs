@@ -66,7 +66,7 @@ pub use self::agents::activation::{Activation, Drain};
 pub use self::agents::gc::ForgottenAgent;
 pub use self::agents::gone::GoneAgent;
 pub use self::agents::presence::{Away, Presence, Silence};
-pub use self::agents::standing::Standing;
+pub use self::agents::rivals::RivalStatus;
 pub use self::agents::{Agent, AgentStatus};
 use self::cluster::Cluster;
 pub use self::cluster::maintenance::Maintenance;
@@ -114,7 +114,7 @@ pub struct State {
     /// Whether the state was restored from a backup and no leader has started a new incarnation
     /// yet.
     is_restored: bool,
-    standing: Option<Standing>,
+    rival_status: Option<RivalStatus>,
     clock: Timestamp,
     leader: Option<LeaderRecord>,
     /// The public address that each master announced when it last led.
@@ -172,7 +172,7 @@ impl Default for State {
             cluster_id: None,
             incarnation: Incarnation(1),
             is_restored: false,
-            standing: None,
+            rival_status: None,
             clock: Timestamp::default(),
             leader: None,
             masters: BTreeMap::new(),
@@ -194,7 +194,7 @@ impl State {
     pub fn apply(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
         self.clock = self.clock.max(now.clock);
         let now = Moment { clock: self.clock, ..now };
-        if let Err(rejection) = self.check_standing(&command.kind) {
+        if let Err(rejection) = self.check_rival_status(&command.kind) {
             return (Response::Rejected(rejection), Vec::new());
         }
         self.operations.keys.expire(now.clock, KeyLimits::for_level(self.level));

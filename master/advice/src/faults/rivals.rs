@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use master_leader::leader::types::view::View;
-use master_leader::state::Standing;
+use master_leader::state::RivalStatus;
 use schema::{RivalMasters, build};
 
 use super::ENTRIES_MAX;
@@ -13,9 +13,9 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the side to which these masters have conceded, and then the reported ones.
 pub(crate) fn all(view: &View) -> Vec<RivalMasters> {
-    let conceded = match view.state.standing() {
-        Some(Standing::Yielding(side) | Standing::LeftBehind(side)) => Some(side),
-        Some(Standing::Claimed) | None => None,
+    let conceded = match view.state.rival_status() {
+        Some(RivalStatus::Yielding(side) | RivalStatus::LeftBehind(side)) => Some(side),
+        Some(RivalStatus::Claimed) | None => None,
     };
     // An agent never returns from a newer incarnation by itself, so its report stays true.
     let current = view.rivals.iter().filter(|it| {

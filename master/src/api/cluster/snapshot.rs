@@ -21,7 +21,7 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::Action;
 use crate::leader::Consistency;
-use crate::state::Standing;
+use crate::state::RivalStatus;
 use crate::state::command::restore::RestoreCommand;
 use crate::state::{CommandKind, State};
 
@@ -104,7 +104,9 @@ pub(crate) fn restore_status(
         );
         status.steps = schema::Action::Manual.step(text).into();
     }
-    if let Some(Standing::Yielding(side) | Standing::LeftBehind(side)) = view.state.standing() {
+    if let Some(RivalStatus::Yielding(side) | RivalStatus::LeftBehind(side)) =
+        view.state.rival_status()
+    {
         let text = format!(
             "these masters are not the cluster, because the agents follow the masters at {}; \
              `holdfast doctor` has the steps",

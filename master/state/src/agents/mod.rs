@@ -16,7 +16,7 @@
 //! - `gone.rs`, `gc.rs`: removal by an operator and by garbage collection
 //! - `adoption.rs`: takes back an agent that was marked gone
 //! - `principal.rs`: binds an agent to a principal
-//! - `standing.rs`: whether these masters or those of another incarnation are the cluster
+//! - `rivals.rs`: whether these masters or those of another incarnation are the cluster
 //! - `tokens.rs`: join tokens and joined hosts
 
 pub mod activation;
@@ -29,7 +29,7 @@ pub mod presence;
 mod principal;
 pub mod rebuild;
 pub mod reconcile;
-pub mod standing;
+pub mod rivals;
 mod sync_status;
 pub mod tokens;
 pub mod usage;

@@ -285,7 +285,7 @@ impl Reader {
         state.clock = head.clock;
         state.leader = head.leader;
         state.masters = head.masters;
-        state.standing = head.standing;
+        state.rival_status = head.rival_status;
         state.declarations = head.declarations;
         state.addons.restore = head.restore;
         state.addons.lost_terms = head.lost_terms;

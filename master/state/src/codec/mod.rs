@@ -85,7 +85,7 @@ use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
 use super::values::{DeclaredPlacement, Loss, PlacementKey};
-use super::{Alarm, LEVEL, LeaderRecord, Standing, State};
+use super::{Alarm, LEVEL, LeaderRecord, RivalStatus, State};
 
 pub use self::decode::from_chunks;
 use self::frameworks::FrameworkRow;
@@ -235,7 +235,7 @@ struct Head {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_restored: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    standing: Option<Standing>,
+    rival_status: Option<RivalStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     restore: Option<RestorePhase>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -319,7 +319,7 @@ fn head(state: &State) -> Head {
         cluster_id: state.cluster_id.clone(),
         incarnation: state.incarnation,
         is_restored: state.is_restored,
-        standing: state.standing.clone(),
+        rival_status: state.rival_status.clone(),
         restore: state.addons.restore,
         lost_terms: state.addons.lost_terms.clone(),
         reuses_indexes: state.addons.reuses_indexes,

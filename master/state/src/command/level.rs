@@ -164,5 +164,5 @@ pub const VOLUME_RECORDS: u32 = 18;
 pub const CLIENT_RECORDS: u32 = VOLUME_RECORDS;
 /// The principals of the credentials files get their secrets from the cluster.
 pub const ROTATED_SECRETS: u32 = VOLUME_RECORDS;
-/// Masters record that those of another incarnation have the agents (`agents/standing.rs`).
-pub const STANDING: u32 = VOLUME_RECORDS;
+/// Masters record that those of another incarnation have the agents (`agents/rivals.rs`).
+pub const RIVAL_STATUS: u32 = VOLUME_RECORDS;

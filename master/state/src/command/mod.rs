@@ -508,7 +508,7 @@ impl CommandKind {
             Self::Drill(_) => level::LIVE_DRILLS,
             Self::DrillLog(_) | Self::PlanElection { .. } => level::DRILL_RESULTS,
             Self::Restore(RestoreCommand::Concede(_) | RestoreCommand::Claim { .. }) => {
-                level::STANDING
+                level::RIVAL_STATUS
             }
             Self::Restore(_) => level::RESTORE_HOLDS,
             Self::Token(command) if command.needs_self_management() => level::SELF_MANAGEMENT,

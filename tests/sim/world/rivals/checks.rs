@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::master::leader::{Consistency, Leadership, View};
-use ::master::state::Standing;
+use ::master::state::RivalStatus;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use resources::types::id::Incarnation;
@@ -93,7 +93,7 @@ impl World {
         if let Some(view) = self.view_of(&[it.newer]) {
             if view.state.is_left_behind() {
                 return Err("the newer masters were stopped".to_owned());
-            } else if matches!(view.state.standing(), Some(Standing::Yielding(_))) {
+            } else if matches!(view.state.rival_status(), Some(RivalStatus::Yielding(_))) {
                 let returned = view.state.agents().filter(|agent| !agent.is_awaited());
                 let hosts = returned.map(|agent| agent.info.hostname.clone());
                 it.admitted.get_or_insert_with(|| hosts.collect());
@@ -156,8 +156,8 @@ impl World {
         running.master.handle().view(Consistency::Stale).now_or_never()?.ok()
     }
 
-    pub(super) fn standing_of(&self, side: &[u64]) -> Option<Standing> {
-        self.view_of(side)?.state.standing().cloned()
+    pub(super) fn rival_status_of(&self, side: &[u64]) -> Option<RivalStatus> {
+        self.view_of(side)?.state.rival_status().cloned()
     }
 
     /// Returns the number of agents that have told the leader that they follow other masters.

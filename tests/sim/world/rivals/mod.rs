@@ -10,7 +10,7 @@ mod checks;
 
 use std::time::Duration;
 
-use ::master::state::Standing;
+use ::master::state::RivalStatus;
 use rand::RngExt as _;
 
 use self::checks::Rivalry;
@@ -122,7 +122,7 @@ impl World {
         former.iter().for_each(|id| self.retire(&master::name(*id)));
         // A report of the former masters may still be on its way.
         let yields =
-            |world: &Self| matches!(world.standing_of(&newer), Some(Standing::Yielding(_)));
+            |world: &Self| matches!(world.rival_status_of(&newer), Some(RivalStatus::Yielding(_)));
         self.wait(it, "all agents return or a claim is needed", |world, _| {
             world.has_all_agents(&newer) || yields(world)
         })?;

@@ -86,7 +86,7 @@ impl State {
     /// Marks the state as restored, and sets all holds. It runs offline, on each master alike.
     pub fn mark_restored(&mut self) {
         self.is_restored = true;
-        self.standing = None;
+        self.rival_status = None;
         self.addons.lost_terms.clear();
         self.addons.reuses_indexes = self.level >= level::CURSOR_FINGERPRINTS;
         // These membership changes concerned the masters of the old cluster.

@@ -7,7 +7,7 @@ use resources::types::time::Timestamp;
 use crate::leader::core::Core;
 use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::State;
-use crate::state::agents::standing::incarnation_after;
+use crate::state::agents::rivals::incarnation_after;
 use crate::state::cluster::rules::Rule;
 use crate::state::cluster::weights::WeightUpdate;
 use crate::state::command::CommandKind;

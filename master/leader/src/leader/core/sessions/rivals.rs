@@ -1,5 +1,5 @@
 //! Weighs the agents' reports of masters of another incarnation, and proposes the verdict that
-//! `state::agents::standing` records.
+//! `state::agents::rivals` records.
 //!
 //! Yielding to former masters only pauses the return of agents, so one report suffices. Being left
 //! behind ends all writes. That needs more than half of the agents, and two witnesses: a sole agent
@@ -126,5 +126,5 @@ impl Sessions {
 fn concede(state: &State, side: &Side) -> Option<Action> {
     let kind = Box::new(CommandKind::Restore(RestoreCommand::Concede(side.clone())));
     let proposal = Proposal::Command { principal: None, source: None, kind };
-    (state.level() >= level::STANDING).then_some(Action::Propose(Origin::Internal, proposal))
+    (state.level() >= level::RIVAL_STATUS).then_some(Action::Propose(Origin::Internal, proposal))
 }

@@ -1,8 +1,8 @@
-//! The standing of these masters towards another incarnation of the cluster. After a restore or a
+//! The status of these masters towards another incarnation of the cluster. After a restore or a
 //! recovery, both the former and the new masters may run. Those that have the agents are the
 //! cluster, and the others record here that they are not.
 //!
-//! | standing | cause | consequence |
+//! | status | cause | consequence |
 //! |---|---|---|
 //! | yielding | the former masters lead, and most agents are not back | no new agent, no deletion |
 //! | left behind | most agents follow newer masters | no write, and no agent |
@@ -22,9 +22,9 @@ use crate::command::restore::RestoreCommand;
 use crate::command::{CommandKind, Effect, Rejection};
 use crate::{Agent, Moment, State};
 
-/// The replicated verdict on another incarnation. A cluster without one has no standing.
+/// The replicated verdict on another incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum RivalStatus {
     /// These masters are a copy, and the agents stay with the given ones.
     Yielding(Side),
     /// The agents have moved on to the given masters.
@@ -36,14 +36,14 @@ pub enum Standing {
 impl State {
     /// Returns the verdict on another incarnation, if there is one.
     #[must_use]
-    pub const fn standing(&self) -> Option<&Standing> {
-        self.standing.as_ref()
+    pub const fn rival_status(&self) -> Option<&RivalStatus> {
+        self.rival_status.as_ref()
     }
 
     /// Returns whether the agents have moved on to newer masters.
     #[must_use]
     pub const fn is_left_behind(&self) -> bool {
-        matches!(self.standing, Some(Standing::LeftBehind(_)))
+        matches!(self.rival_status, Some(RivalStatus::LeftBehind(_)))
     }
 
     /// Describes these masters to an agent. A restored state has no label until its incarnation has
@@ -51,10 +51,10 @@ impl State {
     #[must_use]
     pub fn label(&self) -> Option<Label> {
         let cluster_id = self.cluster_id.clone().filter(|_| !self.is_restored)?;
-        let admits = match self.standing {
-            Some(Standing::Yielding(_)) => Admits::Followers,
-            Some(Standing::LeftBehind(_)) => Admits::Nobody,
-            Some(Standing::Claimed) | None => Admits::All,
+        let admits = match self.rival_status {
+            Some(RivalStatus::Yielding(_)) => Admits::Followers,
+            Some(RivalStatus::LeftBehind(_)) => Admits::Nobody,
+            Some(RivalStatus::Claimed) | None => Admits::All,
         };
         Some(Label { cluster_id, incarnation: self.incarnation, admits })
     }
@@ -63,41 +63,41 @@ impl State {
     /// on, so that the agents keep reporting them to the cluster.
     #[must_use]
     pub fn may_call(&self, agent: &Agent) -> bool {
-        !(matches!(self.standing, Some(Standing::Yielding(_))) && agent.is_awaited())
+        !(matches!(self.rival_status, Some(RivalStatus::Yielding(_))) && agent.is_awaited())
     }
 
     /// Returns whether these masters must yield to former ones that still lead. Visits every agent.
     #[must_use]
     pub fn must_yield(&self) -> bool {
-        self.standing.is_none()
+        self.rival_status.is_none()
             && self.agents().filter(|it| it.is_awaited()).count() * 2 >= self.agents_len()
     }
 
-    /// Checks that the standing admits an agent.
+    /// Checks that the status admits an agent.
     ///
     /// # Errors
     /// Fails if the agent belongs with other masters.
     pub fn check_admits(&self, registration: &Registration) -> Result<(), Rejection> {
-        match &self.standing {
-            Some(Standing::LeftBehind(side)) => Err(not_the_cluster(side)),
-            Some(Standing::Yielding(side)) if self.is_from_earlier_incarnation(registration) => {
+        match &self.rival_status {
+            Some(RivalStatus::LeftBehind(side)) => Err(not_the_cluster(side)),
+            Some(RivalStatus::Yielding(side)) if self.is_from_earlier_incarnation(registration) => {
                 Err(not_the_cluster(side))
             }
-            Some(Standing::Yielding(_) | Standing::Claimed) | None => Ok(()),
+            Some(RivalStatus::Yielding(_) | RivalStatus::Claimed) | None => Ok(()),
         }
     }
 
-    /// Checks that the standing allows a command. Masters that were left behind only keep their own
+    /// Checks that the status allows a command. Masters that were left behind only keep their own
     /// records, so that they still elect a leader, which explains the situation and takes a claim.
-    pub(crate) fn check_standing(&self, kind: &CommandKind) -> Result<(), Rejection> {
+    pub(crate) fn check_rival_status(&self, kind: &CommandKind) -> Result<(), Rejection> {
         if let CommandKind::RegisterAgent(registration) = kind {
             return self.check_admits(registration);
         }
-        let side = match &self.standing {
-            Some(Standing::LeftBehind(side)) => side,
+        let side = match &self.rival_status {
+            Some(RivalStatus::LeftBehind(side)) => side,
             // The few agents that follow a copy have the cluster's real volumes.
-            Some(Standing::Yielding(side)) if may_lose_data(kind) => side,
-            Some(Standing::Yielding(_) | Standing::Claimed) | None => return Ok(()),
+            Some(RivalStatus::Yielding(side)) if may_lose_data(kind) => side,
+            Some(RivalStatus::Yielding(_) | RivalStatus::Claimed) | None => return Ok(()),
         };
         let is_allowed = matches!(
             kind,
@@ -115,18 +115,18 @@ impl State {
     /// further agents may have entered the log since the leader decided.
     pub(crate) fn concede(&mut self, side: &Side) {
         if side.incarnation > self.incarnation {
-            self.standing = Some(Standing::LeftBehind(side.clone()));
+            self.rival_status = Some(RivalStatus::LeftBehind(side.clone()));
         } else if self.must_yield() {
-            self.standing = Some(Standing::Yielding(side.clone()));
+            self.rival_status = Some(RivalStatus::Yielding(side.clone()));
         }
     }
 
     /// Makes these masters the cluster. Agents accept no lower fence, so if some have followed a
     /// newer incarnation, a still newer one starts.
     pub(crate) fn claim_agents(&mut self, now: Moment, rival: Option<Incarnation>) -> Vec<Effect> {
-        let recorded = match self.standing.replace(Standing::Claimed) {
-            Some(Standing::LeftBehind(side)) => Some(side.incarnation),
-            Some(Standing::Yielding(_) | Standing::Claimed) | None => None,
+        let recorded = match self.rival_status.replace(RivalStatus::Claimed) {
+            Some(RivalStatus::LeftBehind(side)) => Some(side.incarnation),
+            Some(RivalStatus::Yielding(_) | RivalStatus::Claimed) | None => None,
         };
         let Some(newer) = rival.max(recorded).filter(|it| *it > self.incarnation) else {
             return Vec::new();
