@@ -147,7 +147,7 @@ impl Drill {
             Self::MastersWiped => "All masters' directories are wiped or rolled back",
             Self::DiskFull => "The disk of an agent, the leader or a follower fills up",
             Self::PowerLoss => "One, most or all hosts lose power and their unsynced writes",
-            Self::Degraded => "A disk, thread, log, link or CPU of masters is slow or hangs",
+            Self::Degraded => "A disk, thread, log, link, port or CPU of masters is slow or hangs",
             Self::DroppedPackets => "A port of the leader silently drops all packets",
             Self::LostAnswers => "A starting agent gets no response to its registrations",
             Self::QuietLeader => "No fault: a busy machine must not cause an election",
@@ -244,7 +244,7 @@ impl Drill {
             }
             Self::Degraded => {
                 let cases = degraded::random_cases(&options);
-                Box::pin(degraded::run(options, cases, None)).await?.into()
+                Box::pin(degraded::run(options, cases, degraded::Misses::Shown, None)).await?.into()
             }
             Self::DroppedPackets => dropped_packets::run(options).await?.into(),
             Self::LostAnswers => lost_answers::run(options).await?.into(),

@@ -293,7 +293,7 @@ enum Command {
 }
 
 /// Builds the clap definition. Each noun's help lists the examples of its subcommands.
-fn definition() -> clap::Command {
+pub(crate) fn definition() -> clap::Command {
     mutation::accept_yes(Cli::command()).mut_subcommands(|noun| {
         let mut examples: Vec<String> = noun.get_subcommands().filter_map(example).collect();
         if examples.is_empty() {

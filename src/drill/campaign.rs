@@ -11,9 +11,9 @@ use chaos::client::Client;
 use chaos::client::monitor::Monitor;
 use chaos::cluster::{Cluster, Member};
 use chaos::drills::fixture::Options;
-use chaos::report::Summary;
 use chaos::report::html::{DrillRun, Run};
 use chaos::report::record::{Record, Span};
+use chaos::report::{Summary, count};
 use clap::Command;
 use rand::RngExt as _;
 
@@ -30,6 +30,16 @@ const MONITOR_TIMEOUT: Duration = Duration::from_millis(500);
 /// Candidate base ports for a new cluster, and the offsets that it uses from the base.
 const PORTS: [u16; 6] = [5050, 9050, 13_050, 17_050, 21_050, 25_050];
 const OFFSETS: [u16; 12] = [0, 1, 2, 11, 12, 13, 1000, 1001, 1002, 2000, 2001, 2002];
+
+/// The drills that are operator commands, with the duration of a round and the fault.
+const OPERATOR_DRILLS: [(&str, Option<Duration>, &str); 2] = [
+    (
+        "live",
+        Some(Duration::from_secs(10)),
+        "On a cluster in use: leadership is transferred, and the leader is isolated",
+    ),
+    ("restore", None, "No fault: a backup of the masters is restored in a private directory"),
+];
 
 const RUN: Process = Process {
     name: "drill run",
@@ -66,12 +76,14 @@ struct Flags {
 
 /// A line for each drill.
 pub(super) fn list() -> String {
-    let width = Drill::ALL.iter().map(|drill| drill.name().len()).max().unwrap_or_default();
-    let line = |drill: &Drill| {
-        let (name, time) = (drill.name(), drill.round_time().as_secs());
-        format!("  {name:width$}  {time:>3} s  {}\n", drill.description())
+    let local = Drill::ALL.map(|it| (it.name(), Some(it.round_time()), it.description()));
+    let all: Vec<_> = OPERATOR_DRILLS.into_iter().chain(local).collect();
+    let width = all.iter().map(|(name, ..)| name.len()).max().unwrap_or_default();
+    let line = |(name, time, description): (&str, Option<Duration>, &str)| {
+        let time = time.map_or("-".to_owned(), |time| format!("{} s", time.as_secs()));
+        format!("  {name:width$}  {time:>5}  {description}\n")
     };
-    Drill::ALL.iter().map(line).collect()
+    all.into_iter().map(line).collect()
 }
 
 /// Runs the drills that `argv` names.
@@ -113,8 +125,13 @@ fn select_drills(names: &[String]) -> Result<Vec<Drill>, Failure> {
         return Ok(Drill::ALL.into_iter().filter(|drill| drill.is_in_all()).collect());
     }
     let find = |name: &String| {
-        let unknown = || format!("drill run: there is no drill '{name}'; see: holdfast drill list");
-        Drill::parse(name).ok_or_else(|| Failure::Usage(unknown()))
+        Drill::parse(name).ok_or_else(|| {
+            Failure::Usage(if OPERATOR_DRILLS.iter().any(|(it, ..)| it == name) {
+                format!("drill run: '{name}' is no local drill; use: holdfast drill {name}")
+            } else {
+                format!("drill run: there is no drill '{name}'; see: holdfast drill list")
+            })
+        })
     };
     names.iter().map(find).collect()
 }
@@ -217,13 +234,17 @@ pub(super) fn begin_run(
 
 /// Formats the result of one drill.
 fn line(drill_run: &DrillRun) -> String {
-    let mut text = format!(
-        "  {} rounds, {} operations checked in {:.0} s, {} violations\n",
-        drill_run.summary.rounds,
+    let mut text = drill_run.summary.worst_pause().map_or(String::new(), |it| format!("  {it}\n"));
+    text += &format!(
+        "  {}, {} operations checked in {:.0} s, {}\n",
+        count(drill_run.summary.rounds, "round"),
         drill_run.summary.operations,
         drill_run.span.length().as_secs_f64(),
-        drill_run.summary.violations.len()
+        count(drill_run.summary.violations.len(), "violation")
     );
+    for miss in &drill_run.summary.misses {
+        text += &format!("  missed: {miss}\n");
+    }
     for violation in &drill_run.summary.violations {
         text += &format!("  violation: {violation}\n");
     }
@@ -237,14 +258,14 @@ fn line(drill_run: &DrillRun) -> String {
 fn print_totals(run: &Run) -> Result<(), Failure> {
     let violations = run.violations();
     let operations = run.operations();
-    let (faults, count) = (run.recording.faults.len(), violations.len());
-    cli::print(&format!("{faults} faults, {operations} operations checked, {count} violations\n"))?;
+    let faults = count(run.recording.faults.len(), "fault");
+    let total = count(violations.len(), "violation");
+    cli::print(&format!("{faults}, {operations} operations checked, {total}\n"))?;
     match violations.first() {
         None if run.recording.is_cancelled => Err(refused(&"interrupted")),
         None => Ok(()),
         Some(first) => Err(Failure::Refused(format!(
-            "drill run: {} violations; the first: {first}; to reproduce: {}",
-            violations.len(),
+            "drill run: {total}; the first: {first}; to reproduce: {}",
             run.command
         ))),
     }

@@ -3,16 +3,18 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use chaos::catalog::Drill;
 use chaos::drills::fixture::Options;
-use chaos::drills::storm::degraded::{self, Case, Fault, Target};
+use chaos::drills::storm::degraded::{self, Case, Fault, Misses, Target};
 use chaos::report::Summary;
 use chaos::report::html::DrillRun;
 use chaos::report::record::{Record, Span};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use super::campaign::{begin_run, handle_interrupts};
+use super::duration;
 use crate::exit::Failure;
 use crate::signals::Interrupts;
 
@@ -30,6 +32,10 @@ pub(super) struct Degraded {
     #[arg(long, value_name = "TARGET", value_delimiter = ',')]
     #[arg(value_parser = one_of(&Target::ALL, Target::name))]
     on: Vec<Target>,
+    /// Fail if a case misses its expected result or its limit. A duration, such as 2s, replaces
+    /// the time that each case has to recover
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    max_gap: Option<Option<Duration>>,
     /// Random seed [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
@@ -63,7 +69,8 @@ impl Degraded {
         let cases = Case::select(&self.faults, &self.on);
         let options = Options { dir: self.dir, rounds: cases.len(), seed, record: record.clone() };
         let from = record.now();
-        let drill = Box::pin(degraded::run(options, cases, self.history.as_deref()));
+        let misses = self.max_gap.map_or(Misses::Shown, Misses::Fail);
+        let drill = Box::pin(degraded::run(options, cases, misses, self.history.as_deref()));
         let mut report = tokio::select! {
             report = drill => report.map_err(refused)?,
             error = handle_interrupts(interrupts, &record) => return Err(refused(error)),

@@ -4,6 +4,8 @@
 //! - `single.rs`: `drill NAME`
 //! - `degraded.rs`: the flags and reports of `drill degraded`
 
+use std::time::Duration;
+
 use chaos::catalog::Drill;
 use clap::Command;
 
@@ -39,9 +41,7 @@ Usage: holdfast drill list
 
 Example: holdfast drill run all --minutes 20 --report drills.html
 
-`drill live` rehearses failovers on any cluster; see: holdfast drill live --help
-`drill restore` tests a backup of the masters; see: holdfast drill restore --help
-
+`live` and `restore` need no local cluster, and do not run with `drill run`.
 These drills run only with `drill run`: storm, partitions, kill-storm, leader-hunt,
 dropped-packets, lost-answers and large-state.
 
@@ -53,6 +53,10 @@ const LIST: Process = Process {
     about: "Lists all drills, with the duration of a round and the injected fault",
     example: "",
 };
+
+fn duration(text: &str) -> Result<Duration, String> {
+    resources::format::parse::duration(text).map_err(|error| error.to_string())
+}
 
 /// Builds the definition of `holdfast drill` and its subcommands.
 pub(crate) fn command() -> Command {
@@ -89,5 +93,29 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
                 "drill: there is no drill '{other}'; see: holdfast drill list"
             ))),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// A new subcommand must be listed, or be named here as no drill.
+    #[test]
+    fn the_list_has_every_drill() {
+        let (local, all) = (command(), cli::definition());
+        let operator = all.find_subcommand("drill").unwrap();
+        let commands = local.get_subcommands().chain(operator.get_subcommands());
+        let drills: BTreeSet<&str> = commands
+            .map(Command::get_name)
+            .filter(|name| !["list", "run", "results", "schedule"].contains(name))
+            .chain(Drill::ALL.map(Drill::name))
+            .collect();
+        let list = campaign::list();
+        let listed = list.lines().filter_map(|line| line.split_whitespace().next());
+        assert_eq!(listed.collect::<BTreeSet<_>>(), drills);
+        assert!(drills.contains("live"));
     }
 }

@@ -9,12 +9,13 @@ use chaos::cluster::loop_disk::FileSystem;
 use chaos::drills::fixture::Options;
 use chaos::drills::storm::power_loss;
 use chaos::drills::{framework_failover, quiet_leader};
-use chaos::report::Summary;
 use chaos::report::record::Record;
+use chaos::report::{Summary, count};
 use clap::Command;
 
 use super::campaign::handle_interrupts;
 use super::degraded::Degraded;
+use super::duration;
 use crate::cli;
 use crate::exit::Failure;
 use crate::flags::Process;
@@ -106,10 +107,6 @@ fn file_system(text: &str) -> Result<FileSystem, String> {
     }
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    resources::format::parse::duration(text).map_err(|error| error.to_string())
-}
-
 /// Returns a drill's own command, unless it runs only with `drill run`.
 #[expect(clippy::too_many_lines, reason = "one arm for each drill")]
 fn process(drill: Drill) -> Option<Process> {
@@ -183,7 +180,7 @@ fn process(drill: Drill) -> Option<Process> {
         Drill::Degraded => (
             "drill degraded",
             "Slows or blocks a part of the leader, a follower and all masters, and checks that \
-             writes resume whenever a majority can commit",
+             writes resume in time whenever a majority can commit",
         ),
         _ => return None,
     };
@@ -239,6 +236,6 @@ pub(super) async fn run(drill: Drill, argv: &[String]) -> Result<(), Failure> {
     cli::print(&format!("{summary}\n"))?;
     match summary.violations.len() {
         0 => Ok(()),
-        count => Err(Failure::Refused(format!("drill {name}: {count} violations"))),
+        number => Err(Failure::Refused(format!("drill {name}: {}", count(number, "violation")))),
     }
 }

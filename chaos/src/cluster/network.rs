@@ -140,7 +140,12 @@ impl Network {
     /// # Errors
     /// Fails if nftables is unavailable.
     pub fn drop_packets_to(&self, address: &str) -> anyhow::Result<()> {
-        self.filter(&drop_rule(address)?)
+        self.filter(&drop_rule(address, "")?)
+    }
+
+    /// Like [`Self::drop_packets_to`], but established connections keep working.
+    pub(crate) fn drop_new_connections_to(&self, address: &str) -> anyhow::Result<()> {
+        self.filter(&drop_rule(address, "tcp flags syn")?)
     }
 
     /// Like [`Self::drop_packets_to`], but only for the packets of one process.
@@ -148,7 +153,7 @@ impl Network {
     /// # Errors
     /// Fails if nftables is unavailable.
     pub fn drop_packets_between(&self, from: Member, address: &str) -> anyhow::Result<()> {
-        self.hosts[&from].0.run(NFT, &[&drop_rule(address)?])?;
+        self.hosts[&from].0.run(NFT, &[&drop_rule(address, "")?])?;
         Ok(())
     }
 
@@ -165,10 +170,10 @@ impl Network {
     }
 }
 
-/// Returns the nftables rules that drop all packets to the port of `address`.
-fn drop_rule(address: &str) -> anyhow::Result<String> {
+/// Returns the nftables rules that drop the packets to the port of `address` that match `condition`.
+fn drop_rule(address: &str, condition: &str) -> anyhow::Result<String> {
     let port = address.rsplit(':').next().context("an address without a port")?;
-    Ok(format!("{FILTER}; add rule inet drill arrives tcp dport {port} drop"))
+    Ok(format!("{FILTER}; add rule inet drill arrives tcp dport {port} {condition} drop"))
 }
 
 /// Returns the addresses of `to` that `from` connects to.

@@ -70,23 +70,27 @@ pub(crate) struct CpuLimit {
 }
 
 impl CpuLimit {
-    /// Allows the process `quota` of CPU time in each period of 100 ms.
-    pub(crate) fn set(pid: u32, quota: Duration) -> anyhow::Result<Self> {
+    /// Allows the process `quota` of CPU time in each `period`.
+    pub(crate) fn set(pid: u32, quota: Duration, period: Duration) -> anyhow::Result<Self> {
         let groups = Process::new(pid.try_into()?)?.cgroups()?.0;
         let v1 = groups.iter().find(|it| it.controllers.iter().any(|name| name == "cpu"));
         let current = v1.or(groups.iter().find(|it| it.hierarchy == 0)).context("no cgroup")?;
-        let (root, file) = match v1 {
-            Some(_) => (Path::new(CGROUPS).join("cpu"), "cpu.cfs_quota_us"),
-            None => (PathBuf::from(CGROUPS), "cpu.max"),
+        let (quota, period) = (quota.as_micros().to_string(), period.as_micros().to_string());
+        let (root, settings) = match v1 {
+            Some(_) => (
+                Path::new(CGROUPS).join("cpu"),
+                vec![("cpu.cfs_period_us", period), ("cpu.cfs_quota_us", quota)],
+            ),
+            None => (PathBuf::from(CGROUPS), vec![("cpu.max", format!("{quota} {period}"))]),
         };
         let origin = root.join(current.pathname.trim_start_matches('/'));
         ensure!(origin.is_dir(), "{} does not exist", origin.display());
         let group = root.join(format!("holdfast-drill-{pid}"));
         fs::create_dir(&group).with_context(|| group.display().to_string())?;
         let limit = Self { pid, group, origin };
-        for (file, value) in [(file, quota.as_micros()), ("cgroup.procs", pid.into())] {
+        for (file, value) in settings.into_iter().chain([("cgroup.procs", pid.to_string())]) {
             let path = limit.group.join(file);
-            fs::write(&path, value.to_string()).with_context(|| path.display().to_string())?;
+            fs::write(&path, value).with_context(|| path.display().to_string())?;
         }
         Ok(limit)
     }

@@ -95,13 +95,13 @@ pub async fn run(options: Options) -> anyhow::Result<Summary> {
             let done = drill.round(round).await?;
             tracing::info!(
                 "round {round}/{}: master {} killed, master {} leads after {} ms, {} \
-                 acknowledged, {} violations",
+                 acknowledged, {}",
                 options.rounds,
                 done.killed,
                 done.leader,
                 done.gap_ms,
                 done.acknowledged,
-                done.violations.len()
+                report::count(done.violations.len(), "violation")
             );
             Ok(done)
         })
@@ -112,15 +112,22 @@ pub async fn run(options: Options) -> anyhow::Result<Summary> {
     let sum = |count: fn(&Round) -> usize| rounds.iter().map(count).sum::<usize>();
     let (acknowledged, unknown) = (sum(|round| round.acknowledged), sum(|round| round.unknown));
     let totals = format!(
-        "{}{} rounds, {acknowledged} acknowledged, {unknown} unknown, {} violations (seed {})",
+        "{}{}, {acknowledged} acknowledged, {unknown} unknown, {} (seed {})",
         report::times("gap", &rounds, |round| round.gap_ms),
-        rounds.len(),
-        violations.len(),
+        report::count(rounds.len(), "round"),
+        report::count(violations.len(), "violation"),
         options.seed
     );
     let operations = acknowledged + unknown;
     let table = report::table(COLUMNS, &rounds);
-    Ok(Summary { rounds: rounds.len(), operations, violations, skipped: Vec::new(), table, totals })
+    Ok(Summary {
+        rounds: rounds.len(),
+        operations,
+        violations,
+        table,
+        totals,
+        ..Summary::default()
+    })
 }
 
 impl Drill {

@@ -43,14 +43,14 @@ impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} {}, recovered after {} ms, {} accepted, {} finished, {} failed, {} violations",
+            "{} {}, recovered after {} ms, {} accepted, {} finished, {} failed, {}",
             self.target,
             self.fault,
             self.recovery_ms,
             self.accepted,
             self.finished,
             self.failed,
-            self.violations.len()
+            report::count(self.violations.len(), "violation")
         )
     }
 }
@@ -86,16 +86,24 @@ impl From<Report> for Summary {
         let violations: Vec<String> = in_rounds.chain(other_violations).collect();
         let sum = |count: fn(&Round) -> usize| rounds.iter().map(count).sum::<usize>();
         let totals = format!(
-            "{}{} rounds, {} accepted, {} finished, {} failed, {} violations (seed {seed})",
+            "{}{}, {} accepted, {} finished, {} failed, {} (seed {seed})",
             report::times("recovery", &rounds, |round| round.recovery_ms),
-            rounds.len(),
+            report::count(rounds.len(), "round"),
             sum(|round| round.accepted),
             sum(|round| round.finished),
             sum(|round| round.failed),
-            violations.len()
+            report::count(violations.len(), "violation")
         );
         let (operations, table) =
             (sum(|it| it.accepted + it.calls), report::table(COLUMNS, &rounds));
-        Self { rounds: rounds.len(), operations, violations, skipped, table, totals }
+        Self {
+            rounds: rounds.len(),
+            operations,
+            violations,
+            skipped,
+            table,
+            totals,
+            ..Self::default()
+        }
     }
 }

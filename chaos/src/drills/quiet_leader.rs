@@ -16,8 +16,8 @@ use crate::check::history::{Change, Object};
 use crate::client::{Client, Outcome, observe, wait};
 use crate::cluster::{Cluster, Member};
 use crate::drills::workload::Workload;
-use crate::report::Summary;
 use crate::report::record::Record;
+use crate::report::{Summary, count};
 
 /// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -126,12 +126,12 @@ pub async fn run(
     }
     report.totals = format!(
         "{:.0} s with {hogs} hogs and {} syncs of {} MiB: {} acknowledged, longest time without \
-         {gap_ms} ms, {} elections after term {first}",
+         {gap_ms} ms, {} after term {first}",
         begun.elapsed().as_secs_f64(),
         load.syncs.load(Ordering::Relaxed),
         LOAD_BYTES >> 20,
         report.operations,
-        report.violations.len()
+        count(report.violations.len(), "election")
     );
     Ok(report)
 }

@@ -17,6 +17,10 @@ pub struct Summary {
     pub rounds: usize,
     /// Number of operations whose responses were checked.
     pub operations: usize,
+    /// The worst pauses of writes, if the drill measures them. The first is the most important.
+    pub pauses: Vec<Pause>,
+    /// Cases that did not go as expected, but are no violation.
+    pub misses: Vec<String>,
     /// Descriptions of invariant violations.
     pub violations: Vec<String>,
     /// Parts that were skipped on this machine, with the reasons.
@@ -27,12 +31,42 @@ pub struct Summary {
     pub totals: String,
 }
 
+/// A time without an acknowledged write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pause {
+    pub(crate) millis: u128,
+    /// The case that caused it, with its limit.
+    pub(crate) case: String,
+}
+
+impl Summary {
+    /// Returns the line that names the worst pauses, if the drill measures any.
+    #[must_use]
+    pub fn worst_pause(&self) -> Option<String> {
+        let describe = |it: &Pause| format!("{} ms in {}", it.millis, it.case);
+        let pauses: Vec<String> = self.pauses.iter().map(describe).collect();
+        (!pauses.is_empty()).then(|| format!("worst pause: {}", pauses.join("; ")))
+    }
+}
+
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.worst_pause().iter().try_for_each(|it| writeln!(f, "{it}"))?;
         f.write_str(&self.table)?;
+        self.misses.iter().try_for_each(|it| writeln!(f, "missed: {it}"))?;
         self.violations.iter().try_for_each(|it| writeln!(f, "violation: {it}"))?;
         self.skipped.iter().try_for_each(|it| writeln!(f, "skipped: {it}"))?;
         f.write_str(&self.totals)
+    }
+}
+
+/// Formats a number with a noun whose plural ends in `s`: `1 case`, `2 cases`.
+#[must_use]
+pub fn count(number: impl fmt::Display, noun: &str) -> String {
+    match number.to_string().as_str() {
+        "1" => format!("1 {noun}"),
+        number => format!("{number} {noun}s"),
     }
 }
 

@@ -70,7 +70,7 @@ async fn quiet_leader_counts_elections() {
     let dir = dir.to_str().unwrap();
     let output = holdfast(&["drill", "quiet-leader", "--for=2secs", "--hogs=1", "--dir", dir]);
     let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(stdout.contains(" elections after term "), "{stdout}{}", stderr_of(&output));
+    assert!(stdout.contains(" after term "), "{stdout}{}", stderr_of(&output));
     assert_eq!(output.status.success(), stdout.contains(" 0 elections after"), "{stdout}");
     assert!(!stdout.contains(" 0 acknowledged"), "{stdout}");
 }

@@ -89,9 +89,9 @@ pub async fn run(options: Options, tasks: usize) -> anyhow::Result<Summary> {
             let Round { killed, leader, subscribed_ms, offered_ms, tasks, .. } = done;
             tracing::info!(
                 "round {round}/{}: master {killed} killed, subscribed at {leader} after \
-                 {subscribed_ms} ms, offer after {offered_ms} ms, {tasks} tasks run, {} violations",
+                 {subscribed_ms} ms, offer after {offered_ms} ms, {tasks} tasks run, {}",
                 options.rounds,
-                done.violations.len()
+                report::count(done.violations.len(), "violation")
             );
             Ok(done)
         })
@@ -102,17 +102,23 @@ pub async fn run(options: Options, tasks: usize) -> anyhow::Result<Summary> {
     violations.extend(drill.clean_up().await.err().map(|error| format!("clean-up: {error:#}")));
     violations.append(&mut drill.framework.violations);
     let totals = format!(
-        "{}{}{} rounds, {} tasks, {operations} operations with their one final status, {} \
-         violations (seed {})",
+        "{}{}{}, {} tasks, {operations} operations with their one final status, {} (seed {})",
         report::times("subscribed again", &rounds, |round| round.subscribed_ms),
         report::times("first offer", &rounds, |round| round.offered_ms),
-        rounds.len(),
+        report::count(rounds.len(), "round"),
         rounds.last().map_or(0, |round| round.tasks),
-        violations.len(),
+        report::count(violations.len(), "violation"),
         options.seed
     );
     let table = report::table(COLUMNS, &rounds);
-    Ok(Summary { rounds: rounds.len(), operations, violations, skipped: Vec::new(), table, totals })
+    Ok(Summary {
+        rounds: rounds.len(),
+        operations,
+        violations,
+        table,
+        totals,
+        ..Summary::default()
+    })
 }
 
 impl Drill {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::report::html::{DrillRun, Headline, Run};
 use crate::report::record::{Record, Span};
-use crate::report::{Column, Summary, table, times};
+use crate::report::{Column, Summary, count, table, times};
 
 /// The number of agents that a sentence names.
 const NAMES_MAX: usize = 5;
@@ -232,17 +232,16 @@ impl Report {
                 "0 violations: no acknowledged call was lost".to_owned()
             }
             0 => "0 violations: no acknowledged call was lost and no instance restarted".to_owned(),
-            count => format!("{count} violations"),
+            number => count(number, "violation"),
         };
-        let plural = |is_one| if is_one { "" } else { "s" };
         let totals = [
             line("writes", |it| it.gaps.writes),
             line("agents", |it| it.gaps.agents),
             line("frameworks", |it| it.gaps.frameworks),
             format!(
-                "{rounds} round{}, {acknowledged} calls, {instances} instance{}, {verdict}",
-                plural(*rounds == 1),
-                plural(*instances == 1)
+                "{}, {acknowledged} calls, {}, {verdict}",
+                count(rounds, "round"),
+                count(instances, "instance")
             ),
         ];
         Summary {
@@ -252,6 +251,7 @@ impl Report {
             skipped: self.skipped.iter().cloned().collect(),
             table: table(COLUMNS, &self.failovers),
             totals: totals.concat(),
+            ..Summary::default()
         }
     }
 

@@ -71,16 +71,22 @@ pub async fn run(options: Options) -> anyhow::Result<Summary> {
     let gap = steps.iter().map(|step| step.gap_ms).max();
     let gap = gap.map(|worst| format!("longest time without an acknowledged call: {worst} ms\n"));
     let totals = format!(
-        "{}{} steps, {acknowledged} acknowledged, {unknown} unknown, {checked} checked, {} \
-         violations (seed {})",
+        "{}{} steps, {acknowledged} acknowledged, {unknown} unknown, {checked} checked, {} (seed {})",
         gap.unwrap_or_default(),
         steps.len(),
-        violations.len(),
+        report::count(violations.len(), "violation"),
         options.seed
     );
     let operations = acknowledged + unknown;
     let table = report::table(COLUMNS, &steps);
-    Ok(Summary { rounds: rounds.len(), operations, violations, skipped: Vec::new(), table, totals })
+    Ok(Summary {
+        rounds: rounds.len(),
+        operations,
+        violations,
+        table,
+        totals,
+        ..Summary::default()
+    })
 }
 
 async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> anyhow::Result<()> {

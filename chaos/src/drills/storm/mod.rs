@@ -40,6 +40,7 @@ use crate::check::slots::verdict::Failures;
 use crate::client::wait;
 use crate::cluster::Member;
 use crate::cluster::network::Network;
+use crate::report::count;
 use crate::report::record::invariant::Invariant;
 
 /// Slots on each agent, with volumes that outlive many rounds.
@@ -114,7 +115,7 @@ async fn run_round(
         let faults = storm.inject_faults(fixture, state).await;
         // Heal even after an error, because the cleanup needs a working network.
         storm.network.as_ref().map_or(Ok(()), Network::heal)?;
-        Ok(format!("{} faults", faults?))
+        Ok(count(faults?, "fault"))
     })
     .await
 }

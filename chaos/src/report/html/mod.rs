@@ -11,6 +11,7 @@ mod timeline;
 use std::fmt::{self, Write as _};
 use std::time::{Duration, SystemTime};
 
+use crate::report::count;
 use crate::report::record::{Recording, Span};
 
 /// The data of a report.
@@ -91,13 +92,14 @@ impl Run {
 
     fn write(&self, page: &mut String) -> fmt::Result {
         let violations = self.violations();
+        let misses: Vec<&String> = self.drills.iter().flat_map(|it| &it.summary.misses).collect();
         let (class, verdict) = match violations.len() {
             0 if self.headline.as_ref().is_some_and(|it| it.is_interrupted) => {
                 ("bad", "Interrupted".to_owned())
             }
-            0 => ("good", "Nothing was lost".to_owned()),
-            1 => ("bad", "1 violation".to_owned()),
-            count => ("bad", format!("{count} violations")),
+            0 if misses.is_empty() => ("good", "Nothing was lost".to_owned()),
+            0 => ("bad", format!("Nothing was lost, but {} missed", count(misses.len(), "case"))),
+            number => ("bad", count(number, "violation")),
         };
         write!(
             page,
@@ -105,28 +107,25 @@ impl Run {
              <meta name=\"viewport\" content=\"width=device-width\">\n\
              <title>{verdict} · Holdfast drills</title>\n<style>\n{}</style>\n\
              <header class=\"{class}\"><p class=\"kind\">Holdfast drills</p><h1>{verdict}</h1>\
-             <p>{} operations were checked in {} with {} injected faults.</p>",
+             <p>{} operations were checked in {} with {}.</p>",
             include_str!("style.css"),
             format_count(self.operations()),
             format_duration(self.duration),
-            format_count(self.recording.faults.len()),
+            count(format_count(self.recording.faults.len()), "injected fault"),
         )?;
         for line in self.headline.iter().flat_map(|it| &it.subject) {
             write!(page, "<p class=\"kind\">{}</p>", Escaped(line))?;
         }
         page.push_str("</header>\n<main>\n");
-        if !violations.is_empty() {
-            page.push_str("<section class=\"wrong\"><h2>Violations</h2><ol>\n");
-            for violation in &violations {
-                writeln!(page, "<li>{}</li>", Escaped(violation))?;
-            }
-            page.push_str("</ol></section>\n");
-        }
+        tables::pauses(page, &self.drills)?;
+        tables::problems(page, "Violations", &violations)?;
+        tables::problems(page, "Missed limits", &misses)?;
         if let Some(headline) = &self.headline {
             tables::failovers(page, headline, &self.drills)?;
             timeline::draw(page, self)?;
             tables::invariants(page, self)?;
         } else {
+            tables::cases(page, &self.drills)?;
             tables::totals(page, self)?;
             timeline::draw(page, self)?;
             tables::invariants(page, self)?;

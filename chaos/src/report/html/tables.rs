@@ -8,23 +8,70 @@ use super::timeline::class;
 use super::{DrillRun, Escaped, Headline, Run, format_count, format_duration};
 use crate::report::record::invariant::Invariant;
 use crate::report::record::{Fault, Recording, Span};
+use crate::report::{Pause, count};
+
+/// Writes the worst pauses of the drills that measure them.
+pub(super) fn pauses(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
+    for DrillRun { summary, .. } in drills.iter().filter(|it| !it.summary.pauses.is_empty()) {
+        page.push_str("<section class=\"figures\">");
+        for (index, Pause { millis, case }) in summary.pauses.iter().enumerate() {
+            let time =
+                format_duration(Duration::from_millis((*millis).try_into().unwrap_or(u64::MAX)));
+            let name = if index == 0 { "worst pause: " } else { "" };
+            write!(page, "<div><b>{time}</b><span>{name}{}</span></div>", Escaped(case))?;
+        }
+        page.push_str("</section>\n");
+    }
+    Ok(())
+}
+
+/// Writes a highlighted list, unless it is empty.
+pub(super) fn problems(page: &mut String, title: &str, texts: &[impl AsRef<str>]) -> fmt::Result {
+    if texts.is_empty() {
+        return Ok(());
+    }
+    writeln!(page, "<section class=\"wrong\"><h2>{title}</h2><ol>")?;
+    for text in texts {
+        writeln!(page, "<li>{}</li>", Escaped(text.as_ref()))?;
+    }
+    page.push_str("</ol></section>\n");
+    Ok(())
+}
+
+/// Writes the tables of the drills that measure pauses.
+pub(super) fn cases(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
+    for DrillRun { summary, .. } in drills.iter().filter(|it| !it.summary.pauses.is_empty()) {
+        writeln!(
+            page,
+            "<section><h2>Cases</h2><p class=\"about\">A pause is the longest time without an \
+             acknowledged write. About 100 ms means no pause.</p>\
+             <pre class=\"picture\">{}\n{}</pre></section>",
+            Escaped(&summary.table),
+            Escaped(&summary.totals)
+        )?;
+    }
+    Ok(())
+}
 
 pub(super) fn totals(page: &mut String, run: &Run) -> fmt::Result {
     let responses = run.recording.totals();
     let mut gaps: Vec<Duration> = run.recording.gaps.iter().map(Span::length).collect();
     gaps.sort_unstable();
     let number = |count: u32| format_count(usize::try_from(count).unwrap_or(usize::MAX));
-    let all = [
+    let outage = |gap: Option<&Duration>| gap.map_or("none".to_owned(), |it| format_duration(*it));
+    let mut all = Vec::new();
+    // The pauses of such a drill are above, and a second measurement of them would differ.
+    if run.drills.iter().any(|it| it.summary.pauses.is_empty()) {
+        all.push(("longest outage", outage(gaps.last())));
+        all.push(("median outage", outage(gaps.get(gaps.len() / 2))));
+    }
+    all.extend([
         ("acknowledged", number(responses.accepted)),
         ("read", number(responses.read)),
         ("refused", number(responses.refused)),
         ("unknown outcome", number(responses.unknown)),
         ("terms", format_count(run.recording.leaderships.len())),
-        (
-            "median outage",
-            gaps.get(gaps.len() / 2).map_or("none".to_owned(), |gap| format_duration(*gap)),
-        ),
-    ];
+    ]);
     page.push_str("<section class=\"figures\">");
     for (name, value) in all {
         write!(page, "<div><b>{value}</b><span>{name}</span></div>")?;
@@ -148,8 +195,9 @@ pub(super) fn drills(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
     for drill in drills {
         let (class, verdict) = match drill.summary.violations.len() {
             0 if drill.summary.rounds == 0 => ("idle", "skipped".to_owned()),
-            0 => ("held", "held".to_owned()),
-            count => ("broken", format!("{count} violations")),
+            0 if drill.summary.misses.is_empty() => ("held", "held".to_owned()),
+            0 => ("broken", format!("{} missed", drill.summary.misses.len())),
+            number => ("broken", count(number, "violation")),
         };
         write!(
             page,
@@ -158,7 +206,7 @@ pub(super) fn drills(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
             Escaped(drill.description),
             Escaped(&drill.rerun_command)
         )?;
-        if !drill.summary.table.is_empty() {
+        if !drill.summary.table.is_empty() && drill.summary.pauses.is_empty() {
             let (table, totals) = (Escaped(&drill.summary.table), Escaped(&drill.summary.totals));
             let open = if drills.len() == 1 { " open" } else { "" };
             write!(page, "<details{open}><summary>Rounds</summary><pre>{table}</pre>")?;

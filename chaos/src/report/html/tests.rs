@@ -68,6 +68,22 @@ fn violations_appear_in_the_heading() {
 }
 
 #[test]
+fn the_worst_pause_and_misses_come_first() {
+    let mut run = run(&[]);
+    let page = run.to_html();
+    assert!(page.find("longest outage").unwrap() < page.find("median outage").unwrap());
+
+    run.drills.truncate(1);
+    let summary = &mut run.drills[0].summary;
+    summary.pauses = vec![crate::report::Pause { millis: 22_000, case: "a on all".to_owned() }];
+    summary.misses = vec!["too <long>".to_owned()];
+    let page = run.to_html();
+    let order = ["but 1 case missed</h1>", "<b>22.0 s", "too &lt;long", "<h2>Cases", "<svg"];
+    assert!(order.map(|it| page.find(it).unwrap()).is_sorted(), "{page}");
+    assert!(!page.contains("median outage</span>"), "{page}");
+}
+
+#[test]
 fn numbers_are_formatted() {
     for (count, expected) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
         assert_eq!(format_count(count), expected);

@@ -72,6 +72,7 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
         ("lines", "link cut, or one-way"),
         ("slow", "link slow"),
         ("dropped", "port dropped"),
+        ("degraded", "master degraded"),
         ("transfer", "leadership transferred"),
         ("isolated", "leader isolated"),
     ] {
@@ -259,8 +260,10 @@ pub(super) fn class(kind: &str) -> &'static str {
     match kind {
         "killed" => "killed",
         "stopped" => "stopped",
-        "slow" => "slow",
-        "port dropped" => "dropped",
+        "slow" | "lossy" => "slow",
+        "port dropped" | "closed-port" => "dropped",
+        "slow-disk" | "hung-disk" | "starved-loop" | "hung-loop" | "hung-apply" | "blocked-log"
+        | "cpu-limit" | "disk full" => "degraded",
         "handed over" => "transfer",
         "isolated" => "isolated",
         _ => "lines",

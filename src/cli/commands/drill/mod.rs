@@ -144,7 +144,7 @@ async fn run_live(
     match report.summary().violations.len() {
         0 if record.is_running() => Ok(()),
         0 => exit::with_code(exit::INTERRUPTED),
-        count => Err(refused(format!("{count} violations"))),
+        count => Err(refused(chaos::report::count(count, "violation"))),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The faults of the drill, the masters that get them, and their injection.
 
 use std::any::Any;
+use std::fmt;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -14,8 +15,10 @@ const SLOW_SYNC: Duration = Duration::from_millis(400);
 const STARVED_CALL: Duration = Duration::from_millis(100);
 /// Longer than any case.
 const HUNG: Duration = Duration::from_secs(600);
-/// A tenth of a CPU.
-const CPU_QUOTA: Duration = Duration::from_millis(10);
+/// A tenth of a CPU. The period exceeds the election timeout: with the kernel's default of 100 ms,
+/// a master would never stop for long enough to cause a pause.
+const CPU_QUOTA: Duration = Duration::from_millis(50);
+const CPU_PERIOD: Duration = Duration::from_millis(500);
 
 /// A way in which a master half works.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,11 +44,13 @@ pub enum Fault {
     LargeMessages,
     /// The process has a small CPU quota.
     CpuLimit,
+    /// Its public port takes no new connection, and the old ones keep working.
+    ClosedPort,
 }
 
 impl Fault {
     /// All faults, in the order of a run.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::SlowDisk,
         Self::HungDisk,
         Self::StarvedLoop,
@@ -56,6 +61,7 @@ impl Fault {
         Self::Lossy,
         Self::LargeMessages,
         Self::CpuLimit,
+        Self::ClosedPort,
     ];
 
     /// Returns the name in flags and reports.
@@ -72,6 +78,7 @@ impl Fault {
             Self::Lossy => "lossy",
             Self::LargeMessages => "large-messages",
             Self::CpuLimit => "cpu-limit",
+            Self::ClosedPort => "closed-port",
         }
     }
 }
@@ -111,15 +118,10 @@ pub struct Case {
     pub(super) target: Target,
 }
 
-/// The required outcome of writes while a fault lasts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Writes {
-    /// A majority can commit.
-    MustResume,
-    /// A majority can store an entry, but no master can serve.
-    MayFail,
-    /// No majority can store an entry.
-    MustFail,
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} on {}", self.fault.name(), self.target.name())
+    }
 }
 
 impl Case {
@@ -130,16 +132,6 @@ impl Case {
         let targets = if targets.is_empty() { &Target::ALL } else { targets };
         let on_each = |&fault| targets.iter().map(move |&target| Self { fault, target });
         faults.iter().flat_map(on_each).collect()
-    }
-
-    pub(super) fn writes(self) -> Writes {
-        match (self.target, self.fault) {
-            (Target::All, Fault::HungDisk | Fault::OneWay | Fault::LargeMessages) => {
-                Writes::MustFail
-            }
-            (Target::All, Fault::HungLoop | Fault::HungApply) => Writes::MayFail,
-            _ => Writes::MustResume,
-        }
     }
 
     /// Returns the least duration of the fault, which gives the masters time to react to it.
@@ -161,7 +153,10 @@ impl Injector {
         let pid = cluster.pid(Member::Master(0));
         let traced = Delay::of_syncs(pid, Duration::from_micros(1)).await;
         let tracer = traced.context("needs strace, and root or the right to trace").err();
-        let quota = CpuLimit::set(pid, CPU_QUOTA).context("needs root and the cpu cgroup").err();
+        let quota = CpuLimit::set(pid, CPU_QUOTA, CPU_PERIOD);
+        let quota = quota.context("needs root and the cpu cgroup").err();
+        let filter = self.network.as_ref().filter(|it| it.has_filter());
+        let filter = filter.context("needs root, network namespaces and nftables").err();
         let network = self.network.as_ref().context("needs root and network namespaces").err();
         let with_reason = |fault| {
             let error = match fault {
@@ -172,6 +167,7 @@ impl Injector {
                 | Fault::HungApply => tracer.as_ref(),
                 Fault::OneWay | Fault::Lossy | Fault::LargeMessages => network.as_ref(),
                 Fault::CpuLimit => quota.as_ref(),
+                Fault::ClosedPort => filter.as_ref(),
                 Fault::BlockedLog => None,
             };
             error.map(|error| (fault, format!("{error:#}")))
@@ -179,7 +175,7 @@ impl Injector {
         Fault::ALL.into_iter().filter_map(with_reason).collect()
     }
 
-    /// Degrades a master, until the result is dropped and the network is healed.
+    /// Degrades a master, until the result is dropped and [`Self::heal`] is called.
     pub(super) async fn inject(
         &self,
         cluster: &Cluster,
@@ -187,8 +183,9 @@ impl Injector {
         master: usize,
     ) -> anyhow::Result<Box<dyn Any>> {
         let pid = cluster.pid(Member::Master(master));
+        let network = || self.network.as_ref().context("no virtual network");
         let set_links = |state| {
-            let network = self.network.as_ref().context("no virtual network")?;
+            let network = network()?;
             let end = |index| Endpoint::Process(Member::Master(index));
             for other in 0..cluster.layout().masters.len() {
                 network.set(end(master), end(other), state);
@@ -205,7 +202,19 @@ impl Injector {
             Fault::OneWay => set_links(LinkState::CallerOnly)?,
             Fault::Lossy => set_links(LinkState::Lossy)?,
             Fault::LargeMessages => set_links(LinkState::SmallOnly)?,
-            Fault::CpuLimit => Box::new(CpuLimit::set(pid, CPU_QUOTA)?),
+            Fault::CpuLimit => Box::new(CpuLimit::set(pid, CPU_QUOTA, CPU_PERIOD)?),
+            Fault::ClosedPort => {
+                network()?.drop_new_connections_to(&cluster.layout().masters[master].http)?;
+                Box::new(())
+            }
         })
+    }
+
+    /// Ends a fault of the network.
+    pub(super) fn heal(&self, fault: Fault) -> anyhow::Result<()> {
+        let Some(network) = &self.network else { return Ok(()) };
+        network.open_links();
+        // Changing the packet filter takes time, which would count towards the pause.
+        if fault == Fault::ClosedPort { network.heal() } else { Ok(()) }
     }
 }

@@ -2,10 +2,14 @@
 //! fault if a majority can commit, and after it otherwise.
 //!
 //! - `case.rs`: the faults and their targets
+//! - `expected.rs`: the expected result and the limit of each case
 //! - `probes.rs`: the writes that measure the pause
+//! - `report.rs`: the result
 
 mod case;
+mod expected;
 mod probes;
+mod report;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,22 +18,23 @@ use anyhow::Context as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use serde::Serialize;
 
+use self::case::Injector;
 pub use self::case::{Case, Fault, Target};
-use self::case::{Injector, Writes};
+use self::expected::{Expected, Writes};
 use self::probes::Probes;
+use self::report::Measurement;
+pub use self::report::{Misses, Report};
 use super::export::HistoryFile;
 use super::{Load, check_exits};
 use crate::cluster::Member;
-use crate::cluster::network::Network;
 use crate::cluster::throttle::LogPipe;
 use crate::drills::cleanup::remove_all;
 use crate::drills::fixture::{DEADLINE, Fixture, Options};
 use crate::drills::links;
 use crate::drills::outcome::Round;
 use crate::report::record::invariant::Invariant;
-use crate::report::{self, Column, Summary};
+use crate::report::{Summary, count};
 
 /// Approximate duration of a case.
 pub(crate) const ROUND_TIME: Duration = Duration::from_secs(6);
@@ -39,52 +44,6 @@ const RESUME_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Few workers, so that a pause is due to the fault and not to the load.
 const WORKERS: usize = 3;
-
-/// The result of one case.
-#[derive(Debug, Clone, Serialize)]
-struct Measurement {
-    fault: &'static str,
-    on: &'static str,
-    /// Whether writes succeeded again before the fault ended.
-    resumed: bool,
-    /// The longest time without an acknowledged write.
-    pause_ms: u128,
-    /// The number of new terms.
-    elections: u64,
-    /// From the end of the fault until a new write succeeded.
-    healed_ms: u128,
-}
-
-const COLUMNS: &[Column<Measurement>] = &[
-    ("FAULT", |it| it.fault.to_owned()),
-    ("ON", |it| it.on.to_owned()),
-    ("WRITES", |it| if it.resumed { "resumed" } else { "stopped" }.to_owned()),
-    ("PAUSE MS", |it| it.pause_ms.to_string()),
-    ("ELECTIONS", |it| it.elections.to_string()),
-    ("HEALED MS", |it| it.healed_ms.to_string()),
-];
-
-/// The report of the drill. It serializes as the JSON report.
-#[derive(Debug, Clone, Default, Serialize)]
-#[non_exhaustive]
-pub struct Report {
-    seed: u64,
-    cases: Vec<Measurement>,
-    operations: usize,
-    /// Descriptions of invariant violations.
-    pub violations: Vec<String>,
-    skipped: Vec<String>,
-}
-
-impl From<Report> for Summary {
-    fn from(Report { seed, cases, operations, violations, skipped }: Report) -> Self {
-        let (rounds, count) = (cases.len(), violations.len());
-        let totals =
-            format!("{rounds} cases, {operations} calls, {count} violations (seed {seed})");
-        let table = report::table(COLUMNS, &cases);
-        Self { rounds, operations, violations, skipped, table, totals }
-    }
-}
 
 /// Chooses a different random case for each round, as far as there are any.
 pub(crate) fn random_cases(options: &Options) -> Vec<Case> {
@@ -100,10 +59,11 @@ pub(crate) fn random_cases(options: &Options) -> Vec<Case> {
 pub async fn run(
     options: Options,
     mut cases: Vec<Case>,
+    misses: Misses,
     history: Option<&Path>,
 ) -> anyhow::Result<Report> {
     let mut fixture = Fixture::prepare(&options).await?;
-    let mut report = Report { seed: options.seed, ..Report::default() };
+    let mut report = Report::new(options.seed);
     let masters = fixture.workload.masters.len();
     if masters < 3 {
         report.skipped.push(format!("all cases: they need 3 masters; the cluster has {masters}"));
@@ -127,8 +87,8 @@ pub async fn run(
     }
     let run_round = async |fixture: &mut Fixture, state: &mut (Injector, Load), round: usize| {
         let case = cases[round - 1];
-        let done = Box::pin(run_case(fixture, state, round, case, &mut report)).await;
-        done.with_context(|| format!("{} on {}", case.fault.name(), case.target.name()))
+        let done = Box::pin(run_case(fixture, state, round, case, misses, &mut report)).await;
+        done.with_context(|| case.to_string())
     };
     let tear_down = async |fixture: &mut Fixture, (injector, load): &mut (Injector, Load)| {
         // First, because the processes cannot work without this one until they have restarted.
@@ -148,34 +108,39 @@ async fn run_case(
     (injector, load): &mut (Injector, Load),
     round: usize,
     case: Case,
+    misses: Misses,
     report: &mut Report,
 ) -> anyhow::Result<Round> {
-    let (leader, count) = (fixture.leader().await?, fixture.workload.masters.len());
+    let (leader, size) = (fixture.leader().await?, fixture.workload.masters.len());
     let masters = match case.target {
         Target::Leader => vec![leader],
-        Target::Follower => vec![(leader + fixture.rng.random_range(1..count)) % count],
-        Target::All => (0..count).collect(),
+        Target::Follower => vec![(leader + fixture.rng.random_range(1..size)) % size],
+        Target::All => (0..size).collect(),
     };
     load.baseline.degraded = masters.iter().copied().map(Member::Master).collect();
     let names: Vec<String> =
         load.baseline.degraded.iter().map(|it| fixture.cluster.name(*it)).collect();
-    let mut probes = Probes::new(fixture)?;
+    let mut probes = Probes::new(fixture, case.fault)?;
+    let mut healed_ms = 0;
     let done = load.run_round(fixture, round, async |fixture, _| {
         let measured = measure(fixture, injector, case, &masters, &mut probes).await;
         check_exits(fixture, &[]).await?;
         let measured = measured?;
-        let Measurement { fault, on, pause_ms, elections, resumed, .. } = measured;
-        report.cases.push(measured);
-        if case.writes() == Writes::MustResume {
+        healed_ms = measured.healed_ms;
+        let result = if report.add(case, measured, misses) { "as expected" } else { "MISSED" };
+        if Expected::of(case, None).writes == Writes::MustResume {
             // This violation leaves the cluster intact, so the other cases still run.
             let limit = RESUME_DEADLINE.as_secs();
-            let stopped = (!resumed).then(|| format!("{fault} on {on}: no write in {limit} s"));
+            let stopped = (!measured.resumed).then(|| format!("{case}: no write in {limit} s"));
             fixture.record.record_checks(Invariant::MajorityWrites, 1, stopped.as_slice());
             report.violations.extend(stopped);
         }
-        Ok(format!("{fault}, pause of {pause_ms} ms, {elections} elections"))
+        let (fault, elections) = (case.fault.name(), count(measured.elections, "election"));
+        Ok(format!("{fault}, pause of {} ms, {elections}, {result}", measured.pause_ms))
     });
-    let mut done = Round { target: names.join(", "), ..done.await? };
+    let done = done.await?;
+    // The round's own time of recovery includes the checks.
+    let mut done = Round { target: names.join(", "), recovery_ms: healed_ms, ..done };
     let lost = probes.check(fixture).await?;
     fixture.record.record_checks(Invariant::NoLostWrites, 1, lost.as_slice());
     done.violations.extend(lost);
@@ -191,7 +156,7 @@ async fn measure(
     masters: &[usize],
     probes: &mut Probes,
 ) -> anyhow::Result<Measurement> {
-    let (fault, on) = (case.fault.name(), case.target.name());
+    let (fault, writes) = (case.fault.name(), Expected::of(case, None).writes);
     let name = |master: &usize| fixture.cluster.name(Member::Master(*master));
     let first = probes.write_until_success(Instant::now(), DEADLINE).await?;
     first.context("no write succeeded before the fault")?;
@@ -203,14 +168,14 @@ async fn measure(
         fixture.record.fault_started(&name(master), fault);
     }
     let began = Instant::now();
-    let patience = match case.writes() {
+    let patience = match writes {
         Writes::MustResume => RESUME_DEADLINE,
         Writes::MayFail | Writes::MustFail => Duration::ZERO,
     };
     let resumed = probes.write_until_success(began + case.duration(), patience).await?.is_some();
     let ended = Instant::now();
     drop(active);
-    injector.network.iter().for_each(Network::open_links);
+    injector.heal(case.fault)?;
     masters.iter().for_each(|master| fixture.record.fault_ended(&name(master), fault));
 
     let healed = probes.write_until_success(ended, DEADLINE).await?;
@@ -218,13 +183,11 @@ async fn measure(
     let healed = healed.with_context(|| format!("no write in {limit} s after the fault"))?;
     probes.finish().await;
     let has_succeeded = probes.first_success(began).is_some_and(|at| at < ended);
-    if has_succeeded && case.writes() == Writes::MustFail {
-        anyhow::bail!("a write was acknowledged although no majority could store it");
+    if has_succeeded && writes == Writes::MustFail {
+        anyhow::bail!("a write was acknowledged although the fault must stop all writes");
     }
     fixture.masters_ready().await?;
     Ok(Measurement {
-        fault,
-        on,
         resumed,
         pause_ms: probes.longest_pause(began, healed).as_millis(),
         elections: highest_term(fixture).await?.saturating_sub(term),

@@ -7,6 +7,7 @@ use rand::distr::{Alphanumeric, SampleString as _};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
+use super::case::Fault;
 use crate::client::{Client, Outcome, observe, wait};
 use crate::drills::fixture::Fixture;
 use crate::drills::workload::operator_call;
@@ -30,6 +31,8 @@ struct Attempt {
 /// The writes of one case.
 pub(super) struct Probes {
     client: Client,
+    /// Whether each write opens its own connection, as a new client does.
+    reconnects: bool,
     masters: Vec<String>,
     label: String,
     call: Value,
@@ -43,13 +46,14 @@ pub(super) fn prefix(fixture: &Fixture) -> String {
 }
 
 impl Probes {
-    pub(super) fn new(fixture: &mut Fixture) -> anyhow::Result<Self> {
+    pub(super) fn new(fixture: &mut Fixture, fault: Fault) -> anyhow::Result<Self> {
         let label =
             prefix(fixture) + Alphanumeric.sample_string(&mut fixture.rng, LABEL_BYTES).as_str();
         let workload = &fixture.workload;
         let resources = [workload.reserved("mem", 1, &label)];
         Ok(Self {
             client: workload.client.with_timeout(TIMEOUT)?,
+            reconnects: fault == Fault::ClosedPort,
             masters: workload.masters.clone(),
             call: operator_call(&workload.agents[0], "RESERVE_RESOURCES", &resources),
             label,
@@ -67,6 +71,9 @@ impl Probes {
     ) -> anyhow::Result<Option<Instant>> {
         while self.first_success(since).is_none() && Instant::now() < since + patience {
             self.masters.rotate_left(1);
+            if self.reconnects {
+                self.client = self.client.with_timeout(TIMEOUT)?;
+            }
             let (client, master) = (self.client.clone(), self.masters[0].clone());
             let call = self.call.clone();
             self.in_flight.spawn(async move {
