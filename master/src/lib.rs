@@ -63,7 +63,7 @@ pub use crate::metrics::process::DROPPED_LOG_LINES;
 pub use crate::process::assembly::{Master, World};
 use crate::process::assembly::{leader_config, service, start_node};
 use crate::process::threads::Thread;
-pub use raft::LOG_FILTER as CONSENSUS_LOG_FILTER;
+pub use raft::{LOG_FILTER as CONSENSUS_LOG_FILTER, file_in_use};
 
 /// Maximum time to wait for a leadership transfer at shutdown.
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -177,7 +177,7 @@ async fn serve(config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
     tasks.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     tasks.spawn(handle.clone().run_membership_worker());
     tasks.spawn(handle.clone().watch_loop());
-    tasks.spawn(fitness::port::watch(node.clone()));
+    tasks.spawn(fitness::port::watch(node.clone(), raft::adapter::env::Environment::os().network));
     tasks.spawn(process::lookups::run(node.clone()));
     tasks.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));
     let app = Arc::new(App::new(handle.clone(), Arc::clone(&config)));

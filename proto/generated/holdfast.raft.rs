@@ -584,6 +584,9 @@ pub struct TrialRequest {
     /// Makes the request fill full-size packets.
     #[prost(bytes = "bytes", tag = "4")]
     pub padding: ::prost::bytes::Bytes,
+    /// The number of iterations that the recipient's event loop must complete in that time.
+    #[prost(uint32, tag = "5")]
+    pub turns: u32,
 }
 impl ::prost::Name for TrialRequest {
     const NAME: &'static str = "TrialRequest";

@@ -58,6 +58,8 @@ Field { number: 3, name: "issued_seq", key: "\"issued_seq\":", kind: FieldKind::
 MessageTable { name: "holdfast.agent.DiskUsage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "used_percent", key: "\"used_percent\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 3, name: "free_bytes", key: "\"free_bytes\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 4, name: "is_read_only", key: "\"is_read_only\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
 MessageTable { name: "holdfast.agent.ExecutorExit", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "executor", key: "\"executor\":", kind: FieldKind::Message(MessageIndex(12)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -626,6 +628,7 @@ Field { number: 1, name: "budget_millis", key: "\"budget_millis\":", kind: Field
 Field { number: 2, name: "as_leader", key: "\"as_leader\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "without", key: "\"without\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "padding", key: "\"padding\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 5, name: "turns", key: "\"turns\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
 MessageTable { name: "holdfast.raft.Vote", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "term", key: "\"term\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },

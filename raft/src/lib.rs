@@ -59,10 +59,11 @@ pub use adapter::env::Environment;
 pub use apply::audit_log::{AuditEntry, AuditRange, EncodedAuditEntry, verify_audit_log};
 pub use apply::levels::encode_command;
 pub use config::{Limits, NodeConfig, PeerAddresses};
-pub use error::{ClusterIdError, FatalError, ProposeError, StartError, Wiped};
+pub use error::{ClusterIdError, Damage, FatalError, ProposeError, StartError, Wiped};
 pub use health::divergence::ComparisonStats;
 pub use health::quarantine::Divergence;
 pub use leadership::Leadership;
+pub use log::damage::file_in_use;
 pub use machine::{AppliedBatch, Batch, Chunk, Committed, CorruptSnapshot, Machine, Section};
 pub use membership::{Member, MemberChange, MembershipError, PeerProbe, Role};
 pub use network::MemberCallHandler;
@@ -74,6 +75,6 @@ pub use offline::{
     DirectorySummary, EntryContent, LogEntry, Offline, ReplayError, Salvage, UnappliableEntry,
     is_initialised, salvage,
 };
-pub use progress::{Progress, Pulse, Stage, Stall};
+pub use progress::{Progress, Pulse, Reason, Stage, Stall};
 pub use snapshot::archive::{Archive, ArchiveError, Export};
 pub use status::{FailoverCounts, PeerStatus, Status, Timing};

@@ -8,12 +8,15 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
-/// The number of terms whose stall is remembered.
+/// The number of terms for which a [`Reason`] is remembered.
 const TERMS_MAX: usize = 100;
 /// A finding of lost packets expires unless a probe confirms it within this time.
 const LOSS_AGE_MAX: Duration = Duration::from_secs(10);
+/// The time between two checks of the event loop's progress in a trial.
+const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A part of the path of a write. A stage comes before those that may be waiting for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,6 +96,45 @@ impl Stage {
     }
 }
 
+/// The fault for which a leader gave way. The likelier cause comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Reason {
+    /// Its state was quarantined.
+    Diverged,
+    /// Its disk was full.
+    DiskFull,
+    /// A stage made no progress.
+    Stalled(Stage),
+    /// The application found it unfit to lead.
+    Unfit,
+}
+
+impl Reason {
+    /// Returns the name that peers and the API use.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Diverged => "diverged",
+            Self::DiskFull => "disk_full",
+            Self::Stalled(stage) => stage.name(),
+            Self::Unfit => "unfit",
+        }
+    }
+
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        let others = [Self::Diverged, Self::DiskFull, Self::Unfit];
+        Stage::ALL.map(Self::Stalled).into_iter().chain(others).find(|it| it.name() == name)
+    }
+
+    pub(crate) const fn stage(self) -> Option<Stage> {
+        match self {
+            Self::Stalled(stage) => Some(stage),
+            Self::Diverged | Self::DiskFull | Self::Unfit => None,
+        }
+    }
+}
+
 /// A stage that has had work for longer than its limit, without making progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -113,6 +155,9 @@ pub(crate) type PerStage<T> = [T; Stage::ALL.len()];
 pub struct Progress {
     /// Whether each stage has a [`Pulse`], and its number of beats.
     pulses: PerStage<(AtomicBool, AtomicU64)>,
+    /// The number of beats that a trial wants the event loop to reach, and the signal to start.
+    wanted_beats: AtomicU64,
+    trial_started: Notify,
     /// Sets of stages, for readers on the path of every call.
     stalled: AtomicU8,
     stuck: AtomicU8,
@@ -124,9 +169,9 @@ pub struct Progress {
     /// Whether it currently leaves elections to the others.
     pub(crate) is_deferring: AtomicBool,
     pub(crate) has_caught_up: AtomicBool,
-    /// The last term in which this node gave way, and the stall of each term that ended so.
+    /// The last term in which this node gave way, and the reason for each term that ended so.
     own_term: Mutex<Option<(u64, Instant)>>,
-    terms: Mutex<BTreeMap<u64, Stage>>,
+    terms: Mutex<BTreeMap<u64, Reason>>,
     resignations: PerStage<AtomicU64>,
     pub(crate) unreachable_term: AtomicU64,
     /// The peers to which large packets were lost, and when.
@@ -157,15 +202,15 @@ impl Progress {
         stages.iter().copied().find(|stage| stuck & stage.bit() != 0)
     }
 
-    /// Returns the stalled stage of the last of these terms whose leader gave way.
-    pub fn last_stall_in(&self, terms: Range<u64>) -> Option<Stage> {
-        self.terms.lock().iter().rfind(|(term, _)| terms.contains(term)).map(|(_, stage)| *stage)
+    /// Returns the reason for the last of these terms whose leader gave way.
+    pub fn last_reason_in(&self, terms: Range<u64>) -> Option<Reason> {
+        self.terms.lock().iter().rfind(|(term, _)| terms.contains(term)).map(|(_, reason)| *reason)
     }
 
-    /// Returns the stage for which this node last gave way, and the time since.
+    /// Returns the stage and the time since, if a stall caused this node's last resignation.
     pub fn last_resignation(&self) -> Option<(Stage, Duration)> {
         let (term, at) = (*self.own_term.lock())?;
-        Some((self.last_stall_in(term..term + 1)?, at.elapsed()))
+        Some((self.last_reason_in(term..term + 1)?.stage()?, at.elapsed()))
     }
 
     /// Returns how often this node has given way for each stage.
@@ -175,7 +220,7 @@ impl Progress {
 
     /// Counts the end of a term, once its cause is final.
     pub(crate) fn count_resignation(&self, term: u64) {
-        if let Some(stage) = self.last_stall_in(term..term + 1) {
+        if let Some(Reason::Stalled(stage)) = self.last_reason_in(term..term + 1) {
             self.resignations[stage as usize].fetch_add(1, Relaxed);
         }
     }
@@ -195,6 +240,17 @@ impl Progress {
         is_watched.load(Relaxed).then(|| beats.load(Relaxed))
     }
 
+    /// Has the event loop complete `turns` iterations without pausing, and waits for that.
+    pub(crate) async fn run_loop(&self, turns: u32) {
+        let Some(beats) = self.beats(Stage::Loop).filter(|_| turns > 0) else { return };
+        let wanted = beats + u64::from(turns);
+        self.wanted_beats.fetch_max(wanted, Relaxed);
+        self.trial_started.notify_one();
+        while self.beats(Stage::Loop).is_some_and(|beats| beats < wanted) {
+            sleep(TRIAL_POLL_INTERVAL).await;
+        }
+    }
+
     pub(crate) fn delay(&self, stage: Stage) -> Duration {
         self.delays.lock()[stage as usize]
     }
@@ -207,20 +263,20 @@ impl Progress {
         *self.delays.lock() = delays;
     }
 
-    pub(crate) fn record_own_term(&self, term: u64, stage: Stage) {
-        self.record_term(term, stage);
+    pub(crate) fn record_own_term(&self, term: u64, reason: Reason) {
+        self.record_term(term, reason);
         *self.own_term.lock() = Some((term, Instant::now()));
     }
 
-    pub(crate) fn own_term(&self) -> Option<(u64, Stage)> {
+    pub(crate) fn own_term(&self) -> Option<(u64, Reason)> {
         let (term, _) = (*self.own_term.lock())?;
         Some((term, *self.terms.lock().get(&term)?))
     }
 
     /// Keeps the likelier cause, because a leader may find it only after it has given way.
-    pub(crate) fn record_term(&self, term: u64, stage: Stage) {
+    pub(crate) fn record_term(&self, term: u64, reason: Reason) {
         let mut terms = self.terms.lock();
-        terms.entry(term).and_modify(|known| *known = stage.min(*known)).or_insert(stage);
+        terms.entry(term).and_modify(|known| *known = reason.min(*known)).or_insert(reason);
         if terms.len() > TERMS_MAX {
             terms.pop_first();
         }
@@ -254,6 +310,15 @@ impl Pulse {
     /// Records that the stage is running.
     pub fn beat(&self) {
         self.progress.beat(self.stage);
+    }
+
+    /// Completes when a trial wants another beat. The event loop must then run one iteration, even
+    /// without input. It is cancel-safe.
+    pub async fn wanted(&self) {
+        let progress = &self.progress;
+        while progress.beats(self.stage) >= Some(progress.wanted_beats.load(Relaxed)) {
+            progress.trial_started.notified().await;
+        }
     }
 }
 

@@ -45,6 +45,10 @@ PATIENCE_SECONDS = 30
 WATCH_SECONDS = 6
 IDLE_SECONDS = 30
 HUNG = "300s"
+# The row `starved`: its duration, its clients, and the elections that it allows.
+STARVED_SECONDS = 300
+STARVED_CLIENTS = 8
+STARVED_ELECTIONS_MAX = 1
 
 
 class Cluster(ABC):
@@ -57,6 +61,7 @@ class Cluster(ABC):
         self.children: list[subprocess.Popen[bytes]] = []
         self.members: dict[str, subprocess.Popen[bytes]] = {}
         self.log_readers: dict[str, subprocess.Popen[bytes]] = {}
+        self.is_closed = threading.Event()
 
     @abstractmethod
     def arguments(self, host: str) -> str: ...
@@ -87,6 +92,7 @@ class Cluster(ABC):
         hosts.until(self.leader)
 
     def close(self) -> None:
+        self.is_closed.set()
         for child in reversed(self.children):
             with child:
                 child.kill()
@@ -145,13 +151,36 @@ class Holdfast(Cluster):
         server = self.call(host, "/api/v1/server")
         return server["role"] == "leader", server["term"]
 
-    def write(self, host: str) -> None:
+    def reserve_call(self) -> dict[str, Any]:
         reservation = {"type": "DYNAMIC", "role": "db", "labels": {"labels": self.labels}}
         cpus = {"name": "cpus", "type": "SCALAR", "scalar": {"value": 0.01}}
         resources = [{**cpus, "reservations": [reservation]}]
         arguments = {"agent_id": {"value": self.agent}, "resources": resources}
-        call = {"type": "RESERVE_RESOURCES", "reserve_resources": arguments}
-        self.call(host, "/api/v1", call, PATIENCE_SECONDS)
+        return {"type": "RESERVE_RESOURCES", "reserve_resources": arguments}
+
+    def write(self, host: str) -> None:
+        self.call(host, "/api/v1", self.reserve_call(), PATIENCE_SECONDS)
+
+    def keep_writing(self, host: str, pause: float, times: list[float]) -> None:
+        """Starts a client that keeps its connection until a write fails, and then tries the next
+        member. It appends the time of each acknowledgement."""
+        body, headers = json.dumps(self.reserve_call()), {"content-type": "application/json"}
+
+        def run() -> None:
+            for member in itertools.cycle([host, *(it for it in MEMBERS if it != host)]):
+                connection = HTTPConnection(member, self.port, timeout=PATIENCE_SECONDS)
+                with closing(connection), suppress(OSError, HTTPException):
+                    while not self.is_closed.wait(pause):
+                        connection.request("POST", "/api/v1", body, headers)
+                        response = connection.getresponse()
+                        response.read()
+                        if response.status != 202:
+                            break
+                        times.append(time.monotonic())
+                if self.is_closed.is_set():
+                    return
+
+        threading.Thread(target=run, daemon=True).start()
 
     def cause_log_line(self, host: str) -> None:
         line = f"volume create orders --agent {self.agent} --role db --size 8 --path data --reserve"
@@ -195,10 +224,10 @@ def delay_syncs(cluster: Cluster, members: list[str], duration: str) -> None:
         delay(cluster, f"-f -p {cluster.members[host].pid}", "fsync,fdatasync", duration)
 
 
-def hang_thread(cluster: Cluster, host: str, name: str) -> None:
+def delay_thread(cluster: Cluster, host: str, name: str, duration: str = HUNG) -> None:
     for thread in Path(f"/proc/{cluster.members[host].pid}/task").iterdir():
         if (thread / "comm").read_text().strip() == name:
-            return delay(cluster, f"-p {thread.name}", "all", HUNG)
+            return delay(cluster, f"-p {thread.name}", "all", duration)
     raise hosts.Failed(f"{host} has no thread '{name}'")
 
 
@@ -225,6 +254,15 @@ def lose_large_packets(_: Cluster, leader: str) -> None:
     hosts.shell(f"ip -n {leader} link set eth0 gso_max_segs 1")
     for host in set(MEMBERS) - {leader}:
         drop(host, f"ip saddr {leader} meta length gt 1420")
+
+
+def close_busy_port(cluster: Cluster, leader: str) -> None:
+    """Drops new connections to the public port, while an older one keeps writing."""
+    assert isinstance(cluster, Holdfast)
+    times: list[float] = []
+    cluster.keep_writing(leader, 0.1, times)
+    hosts.until(lambda: hosts.require(times, "the old connection has not written"))
+    drop(leader, f"tcp dport {cluster.port} tcp flags syn")
 
 
 def kill_with_slow_syncs(cluster: Cluster, leader: str, duration: str) -> None:
@@ -260,10 +298,16 @@ FAULTS = {
         "All syncs take 0.8 s", lambda it, _: delay_syncs(it, MEMBERS, "800ms"), 10
     ),
     "hung-apply": Fault(
-        "The leader's `apply` hangs", lambda it, at: hang_thread(it, at, "apply"), 6, has_etcd=False
+        "The leader's `apply` hangs",
+        lambda it, at: delay_thread(it, at, "apply"),
+        6,
+        has_etcd=False,
     ),
     "hung-loop": Fault(
-        "The leader's loop hangs", lambda it, at: hang_thread(it, at, "leader"), 3, has_etcd=False
+        "The leader's loop hangs", lambda it, at: delay_thread(it, at, "leader"), 3, has_etcd=False
+    ),
+    "closed-port": Fault(
+        "New clients after the busy leader's port closes", close_busy_port, 3, has_etcd=False
     ),
     "syncs-2s-killed": Fault(
         "All syncs take 2 s, and the leader dies",
@@ -272,7 +316,7 @@ FAULTS = {
         has_etcd=False,
     ),
 }
-ROWS = [*FAULTS, "killed", "idle"]
+ROWS = [*FAULTS, "killed", "starved", "idle"]
 
 
 def longest_pause(cluster: Cluster, watch: float, interval: float) -> float:
@@ -341,6 +385,22 @@ class System:
             cluster.members[cluster.leader()].kill()
             return longest_pause(cluster, 0, 0.01), cluster.term() - term
 
+    def starved(self) -> tuple[int, str]:
+        """Delays each system call of all event loops. Returns the elections, and the cell."""
+        with self.running("starved") as cluster:
+            assert isinstance(cluster, Holdfast)
+            term, leader = cluster.term(), cluster.leader()
+            for host in MEMBERS:
+                delay_thread(cluster, host, "leader", "100ms")
+            times = [time.monotonic()]
+            for _ in range(STARVED_CLIENTS):
+                cluster.keep_writing(leader, 0.05, times)
+            time.sleep(STARVED_SECONDS)
+            ends = sorted([*times, time.monotonic()])
+            terms = hosts.until(cluster.term) - term
+        pause = max(later - earlier for earlier, later in itertools.pairwise(ends))
+        return terms, f"{elections(terms)}, {len(ends) - 2:,} writes, longest pause {pause:.1f} s"
+
     def idle(self) -> str:
         with self.running("idle") as cluster:
 
@@ -386,6 +446,12 @@ def print_table(systems: list[System], rows: list[str], rounds: int) -> list[str
     for row in rows:
         if row == "idle":
             print_row(f"None: idle for {IDLE_SECONDS} s", "–", [it.idle() for it in ours])
+        elif row == "starved":
+            counts, texts = zip(*(it.starved() for it in ours), strict=True)
+            title = "Elections in five minutes among equally starved masters"
+            print_row(title, elections(STARVED_ELECTIONS_MAX), list(texts))
+            if counts[0] > STARVED_ELECTIONS_MAX:
+                missed.append(row)
         elif row == "killed":
             # The systems take turns, so that other load affects them alike.
             turns = [[it.killed() for it in ours] for _ in range(rounds)]

@@ -135,6 +135,28 @@ fn fitness() {
 }
 
 #[test]
+fn spares_and_lossy_links() {
+    let view = |tolerated: u32, changes: Value| {
+        let result = with(json!({"id": 3, "state": "fit", "faults": []}), &changes);
+        let own = json!({"id": 1, "state": "fit", "faults": []});
+        let masters = json!([own, result]);
+        (
+            "fitness",
+            json!({"masters": masters, "agent_faults": [], "failures_tolerated": tolerated}),
+        )
+    };
+    let behind = || json!({"spare": false, "obstacle": "it is behind"});
+    let text = "can lose no master: master 3 is no spare, because it is behind";
+    check(view(0, behind()), Severity::Note, Kind::Master, text);
+    let lossy = json!({"late_heartbeats": 0.25});
+    check(view(1, lossy), Severity::Note, Kind::Master, "master 3 has answered 25%");
+    for quiet in [view(1, behind()), view(0, json!({})), view(1, json!({"late_heartbeats": 0.09}))]
+    {
+        assert!(findings(&[quiet]).is_empty());
+    }
+}
+
+#[test]
 fn progress() {
     let own = |changes: Value| ("fitness", with(json!(schema::Fitness::default()), &changes));
     let stall =
@@ -143,6 +165,11 @@ fn progress() {
     check(own(json!({"commits": false, "stall": stall(7)})), Problem, Kind::Master, "7 s: why");
     check(own(json!({"resignation": stall(599)})), Severity::Note, Kind::Master, "lower the MTU");
     assert!(findings(&[own(json!({"commits": true, "resignation": stall(600)}))]).is_empty());
+    let damaged = |repaired: bool| {
+        own(json!({"damaged_files": [{"path": "/m/log", "message": "why", "repaired": repaired}]}))
+    };
+    check(damaged(false), Problem, Kind::Master, "not yet repaired damage in /m/log: why");
+    check(damaged(true), Warning, Kind::Master, "has repaired damage in /m/log: why");
 }
 
 #[test]

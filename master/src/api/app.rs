@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use agent_protocol::rotated::AcceptedSecrets;
@@ -53,6 +54,8 @@ pub(crate) struct App {
     pub(super) forwarder: Forwarder,
     pub(crate) elections: Elections,
     pub(crate) fitness: Monitor,
+    /// Whether the public listener's attempts to accept a connection fail.
+    pub(super) is_accept_failing: AtomicBool,
     /// The last term in which this master was ready for a drill's fault.
     pub(crate) settled_term: Mutex<Option<Term>>,
     pub(super) counters: Counters,
@@ -121,6 +124,7 @@ impl App {
             ),
             authorities: config.certificate_manager(),
             fitness: Monitor::new(handle.clone()),
+            is_accept_failing: AtomicBool::new(false),
             feed: Feed::new(handle.clone(), config.subscribers_max),
             has_lost_members: crate::recovery_report::has_lost_members(&config.work_dir),
             handle,

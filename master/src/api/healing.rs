@@ -104,9 +104,11 @@ fn status(Plan { step, agent, text, .. }: Plan<'_>) -> HealStatus {
 }
 
 fn masters(app: &App) -> Vec<Master> {
+    let fitness = app.fitness.result();
     let describe = |it: Member| Master {
         id: it.id,
         is_voter: it.role == Role::Voter,
+        is_spare: fitness.is_spare(it.id.0),
         answers: it.id == app.config.id || it.is_responsive == Some(true),
         addresses: it.advertise.into_iter().chain([it.address]).collect(),
     };

@@ -120,8 +120,11 @@ fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
         response.headers_mut().entry(name).or_insert_with(|| term.0.into());
     }
     app.counters.count(response.status());
-    // A listener that is late because it serves writes is busy, and not stalled.
-    if response.status() == http::StatusCode::ACCEPTED {
+    // A listener that is late because it serves writes is busy, and not stalled. One that fails is
+    // stalled, whatever its old connections achieve.
+    if response.status() == http::StatusCode::ACCEPTED
+        && !app.is_accept_failing.load(std::sync::atomic::Ordering::Relaxed)
+    {
         app.handle.node().progress().beat(raft::Stage::Port);
     }
     response

@@ -21,8 +21,7 @@ pub(super) struct Situation<'a> {
     pub(super) own_id: u64,
     pub(super) evidence: &'a [Evidence],
     pub(super) fitness: &'a Fitness,
-    /// The followers that respond and have caught up. Empty unless this master leads.
-    pub(super) followers: Vec<u64>,
+    pub(super) is_leading: bool,
     /// The number of agents that have a session with this master.
     pub(super) sessions: usize,
 }
@@ -56,12 +55,11 @@ impl Handover {
         let must_leave = causes
             .any(|it| matches!(it, Cause::SecretsKey | Cause::Certificate | Cause::Clock))
             || !is_gaining && verdict::is_cut_off(now.evidence, own);
-        if !must_leave || gap > ROUND_GAP_MAX {
+        if !now.is_leading || !must_leave || gap > ROUND_GAP_MAX {
             return None;
         }
         let candidates = now.evidence.iter().filter(|it| {
-            it.is_voter
-                && now.followers.contains(&it.id)
+            now.fitness.is_spare(it.id)
                 && now.fitness.state(it.id) == FitnessState::Fit
                 && it.current().is_some_and(|report| !report.has_handed_over)
         });

@@ -4,13 +4,15 @@
 //! requests also probes the leader's public port.
 //!
 //! - `report.rs`: the observations of one master
-//! - `verdict.rs`: decides who is fit, and how many masters the cluster can lose (pure)
+//! - `verdict.rs`: decides who is fit, who is a spare, and how many the cluster can lose (pure)
+//! - `lag.rs`: decides when a follower is too far behind (pure)
 //! - `handover.rs`: decides when an unfit leader hands over (pure)
 //! - `port.rs`: tests the leader's public port for Raft's rule of progress
 //! - `agents.rs`: the sample of agents, and requests to their ports
 
 mod agents;
 mod handover;
+mod lag;
 pub(crate) mod port;
 mod report;
 mod verdict;
@@ -29,6 +31,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub(crate) use self::agents::AgentClient;
 use self::handover::{Handover, Situation};
+use self::lag::LogHistory;
 use self::report::{Link, Outcome, Report};
 use self::verdict::{CLOCK_SKEW_MAX, Evidence};
 use crate::leader::{Consistency, Handle, Leadership};
@@ -42,13 +45,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The oldest report that [`Monitor::check`] accepts, and the time that it waits for newer ones.
 const CHECK_AGE_MAX: Duration = Duration::from_secs(3);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
-/// The number of log entries by which a successor may be behind.
-const LAG_MAX: u64 = 1_000;
+/// After a round that took longer, the peers' reports are read again before a decision.
+const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Runs this master's probes, and keeps the last report of each member.
 pub(crate) struct Monitor {
     handle: Handle,
     received: Mutex<BTreeMap<MasterId, Received>>,
+    log: Mutex<LogHistory>,
 }
 
 struct Received {
@@ -57,15 +61,22 @@ struct Received {
     /// The age of the report on arrival.
     age: Duration,
     is_skewed: bool,
+    refusal: Option<String>,
 }
 
 impl Monitor {
     pub(crate) fn new(handle: Handle) -> Self {
-        Self { handle, received: Mutex::default() }
+        Self { handle, received: Mutex::default(), log: Mutex::default() }
     }
 
     pub(crate) fn result(&self) -> Fitness {
-        verdict::judge(&self.evidence())
+        let mut fitness = verdict::judge(&self.evidence());
+        if self.is_leading() {
+            for master in &mut fitness.masters {
+                master.late_heartbeats = self.handle.node().late_heartbeats(MasterId(master.id));
+            }
+        }
+        fitness
     }
 
     /// Returns why this master cannot forward requests to its current leader.
@@ -81,16 +92,21 @@ impl Monitor {
         }
     }
 
-    /// Waits for recent evidence that every voter could lead. An error names one and the cause.
+    /// Waits for recent evidence that every voter is a spare and could lead. An error names one and
+    /// the cause.
     pub(crate) async fn check(&self) -> Result<(), String> {
+        let missing = || verdict::missing_spare(&self.result());
         let objection = || verdict::objection(&self.evidence(), CHECK_AGE_MAX);
         let refresh = async {
-            while objection().is_some() {
+            // A voter that has just died would still count as responsive, so each must answer.
+            self.probe_peers().await;
+            while missing().is_none() && objection().is_some() {
                 sleep(INTERVAL_MIN).await;
                 self.probe_peers().await;
             }
         };
-        timeout(CHECK_TIMEOUT, refresh).await.or_else(|_| objection().map_or(Ok(()), Err))
+        let _has_ended = timeout(CHECK_TIMEOUT, refresh).await;
+        missing().or_else(objection).map_or(Ok(()), Err)
     }
 
     /// Runs rounds forever. `local` tests this master's key, disk and certificates.
@@ -101,27 +117,36 @@ impl Monitor {
         let (mut report, mut handover) = (Report::default(), Handover::default());
         let (mut interval, mut ended) = (INTERVAL_MIN, Instant::now());
         loop {
-            let next = Instant::now() + interval;
+            let began = Instant::now();
             let leader = self.followed().filter(|_| forwards);
             let (mut peers, leader, (agents, sessions)) = tokio::join!(
                 self.probe_peers(),
                 Box::pin(probe_leader(tls, leader)),
-                Box::pin(self.probe_agents(tls))
+                Box::pin(self.probe_agents(tls, &report))
             );
             peers.extend(leader);
             report.local = local().await;
             let gap = std::mem::replace(&mut ended, Instant::now()).elapsed();
+            self.log.lock().record(self.handle.status().applied.map_or(0, |it| it.0), gap);
             report.record([peers, agents].concat(), gap);
             report.has_handed_over = handover.is_recent();
             self.publish(report.clone());
+            // Old reports would delay the verdict on the very probes that have just timed out.
+            if self.is_leading() && began.elapsed() > ROUND_TIME_MAX {
+                let _has_ended = timeout(INTERVAL_MIN, self.probe_peers()).await;
+            }
             self.act(&mut handover, sessions, gap).await;
             interval = INTERVAL_MAX.min(interval * 2);
-            sleep_until(next).await;
+            sleep_until(began + interval).await;
         }
     }
 
     fn id(&self) -> MasterId {
         self.handle.identity().id
+    }
+
+    fn is_leading(&self) -> bool {
+        matches!(*self.handle.node().leadership().borrow(), raft::Leadership::Leading { .. })
     }
 
     /// Returns the id and the public address of the leader, if that is another master.
@@ -139,7 +164,8 @@ impl Monitor {
         // Only a clock before 1970 cannot be serialized.
         self.handle.node().publish_report(serde_json::to_vec(&report).unwrap_or_default().into());
         let (at, age) = (Instant::now(), Duration::ZERO);
-        all.insert(self.id(), Received { report: Ok(report), at, age, is_skewed: false });
+        let own = Received { report: Ok(report), at, age, is_skewed: false, refusal: None };
+        all.insert(self.id(), own);
     }
 
     /// Tells Raft which members to pass over, and hands over if that is due.
@@ -148,14 +174,11 @@ impl Monitor {
         let fitness = &verdict::judge(evidence);
         let unfit = fitness.masters.iter().filter(|it| it.state == FitnessState::Unfit);
         node.set_unfit(unfit.map(|it| MasterId(it.id)).collect());
-        let mut ready = self.handle.members();
-        ready.retain(|it| it.is_responsive == Some(true) && it.lag <= Some(LAG_MAX));
-        let followers = ready.iter().map(|it| it.id.0).filter(|id| *id != own_id).collect();
-        let now = Situation { own_id, evidence, fitness, followers, sessions };
+        let now = Situation { own_id, evidence, fitness, is_leading: self.is_leading(), sessions };
         let Some(to) = handover.step(&now, gap) else { return };
         let reason = fitness.master(own_id).map(schema::MasterFitness::reasons);
         tracing::warn!(to, reason, "this master is unfit to lead; transferring leadership");
-        if let Err(error) = node.transfer_leadership(Some(MasterId(to))).await {
+        if let Err(error) = node.resign_as_unfit(MasterId(to)).await {
             tracing::warn!(to, %error, "cannot transfer leadership");
         }
     }
@@ -181,7 +204,11 @@ impl Monitor {
                 None => Err(pending()),
             };
             let age = received.map_or(Duration::ZERO, |it| it.age.saturating_add(it.at.elapsed()));
-            Evidence { id, is_voter: member.role == Role::Voter, report, age, in_contact_for }
+            let (is_voter, matched) = (member.role == Role::Voter, member.matched);
+            let matched = matched.map_or(0, |index| index.0);
+            let lag = member.lag.filter(|lag| self.log.lock().is_behind(matched, *lag));
+            let refusal = received.and_then(|it| it.refusal.clone());
+            Evidence { id, is_voter, report, age, in_contact_for, lag, refusal }
         });
         evidence.collect()
     }
@@ -219,17 +246,26 @@ impl Monitor {
         let plausible = sent - CLOCK_SKEW_MAX..SystemTime::now() + CLOCK_SKEW_MAX;
         let is_skewed = probe.wall.is_some_and(|wall| !plausible.contains(&wall));
         let (at, age) = (Instant::now(), age.unwrap_or_default());
-        self.received.lock().insert(peer.id, Received { report, at, age, is_skewed });
+        let refusal = Some(probe.unhealthy).filter(|text| !text.is_empty());
+        self.received.lock().insert(peer.id, Received { report, at, age, is_skewed, refusal });
         (link, None)
     }
 
     /// Returns the outcomes for the sample, and the number of all sessions.
-    async fn probe_agents(&self, tls: Option<&Tls>) -> (Vec<Outcome>, usize) {
+    async fn probe_agents(&self, tls: Option<&Tls>, last: &Report) -> (Vec<Outcome>, usize) {
         let (mut outcomes, mut targets, mut sessions) = (Vec::new(), Vec::new(), 0);
         if let Ok(view) = self.handle.view(Consistency::Stale).await {
             sessions = view.sessions.len();
-            for agent in agents::sample(&view) {
-                if view.is_connected(&agent.id) {
+            let sample = agents::sample(&view);
+            // A session outlasts its path by the ping timeout, so one that is in doubt is tested.
+            let ids = sample.iter().map(|agent| &agent.id);
+            let doubted = ids.filter(|id| view.is_connected(id) && last.has_lost(id.as_str()));
+            let mut silent: Vec<_> = doubted.cloned().collect();
+            if !silent.is_empty() {
+                silent = self.handle.ping_agents(silent).await;
+            }
+            for agent in sample {
+                if view.is_connected(&agent.id) && !silent.contains(&agent.id) {
                     outcomes.push((Link::Session(agent.id.to_string()), None));
                 }
                 targets.extend(AgentClient::address(agent).map(|at| (agent.id.to_string(), at)));

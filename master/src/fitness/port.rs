@@ -1,11 +1,14 @@
 //! Tells the leader when its public port can no longer be reached, which it cannot see itself.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::select_ok;
 use parking_lot::Mutex;
+use raft::adapter::env::Network;
 use raft::{Leadership, Node};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::machine::Replica;
 
@@ -14,6 +17,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
 /// Above the longest supported round trip. The kernel accepts, so the leader's load adds nothing.
 const TIMEOUT: Duration = Duration::from_millis(600);
+/// A probe starts this many connections, evenly spaced within the timeout, until one succeeds. TCP
+/// would repeat a lost packet only after a second, so a lossy link would look like a closed port.
+const ATTEMPTS: u32 = 4;
 
 /// The outcomes of this master's probes. A firewall may keep the masters from each other's public
 /// ports while clients get through, so a failure alone proves nothing.
@@ -41,28 +47,30 @@ impl History {
 }
 
 /// Runs until it is dropped.
-pub(crate) async fn watch(node: Node<Replica>) {
+pub(crate) async fn watch(node: Node<Replica>, network: Arc<dyn Network>) {
     let history = Mutex::default();
-    tokio::join!(probe_leader(&node, &history), survey(&node, &history));
+    tokio::join!(probe_leader(&node, &*network, &history), survey(&node, &*network, &history));
 }
 
-async fn probe_leader(node: &Node<Replica>, history: &Mutex<History>) {
+async fn probe_leader(node: &Node<Replica>, network: &dyn Network, history: &Mutex<History>) {
+    let mut began = Instant::now();
     loop {
-        sleep(INTERVAL).await;
+        sleep_until(began + INTERVAL).await;
+        began = Instant::now();
         let Leadership::Following { leader, term } = *node.leadership().borrow() else { continue };
         let Some(address) = node.peer_advertise(leader) else { continue };
-        let is_open = is_open(&address).await;
+        let is_open = is_open(network, &address).await;
         let is_lost = history.lock().record(term.0, &address, is_open);
         node.progress().report_unreachable(is_lost.then_some(term.0));
     }
 }
 
 /// Reaches each peer's port once, so that one that is blocked later counts when that peer leads.
-async fn survey(node: &Node<Replica>, history: &Mutex<History>) {
+async fn survey(node: &Node<Replica>, network: &dyn Network, history: &Mutex<History>) {
     loop {
         for address in node.status().peers.into_iter().filter_map(|peer| peer.advertise) {
             let is_known = history.lock().reached.contains(&address);
-            if !is_known && is_open(&address).await {
+            if !is_known && is_open(network, &address).await {
                 history.lock().reached.insert(address);
             }
         }
@@ -70,8 +78,14 @@ async fn survey(node: &Node<Replica>, history: &Mutex<History>) {
     }
 }
 
-async fn is_open(address: &str) -> bool {
-    matches!(timeout(TIMEOUT, tls::connect::tcp(address)).await, Ok(Ok(_)))
+async fn is_open(network: &dyn Network, address: &str) -> bool {
+    let attempts = (0..ATTEMPTS).map(|number| {
+        Box::pin(async move {
+            sleep(TIMEOUT / ATTEMPTS * number).await;
+            network.connect(address.to_owned()).await.map(drop)
+        })
+    });
+    matches!(timeout(TIMEOUT, select_ok(attempts)).await, Ok(Ok(_)))
 }
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ pub(super) enum Link {
     ToAgent(String),
     /// A new connection from the agent to the public port.
     FromAgent(String),
-    /// The agent's session with the leader. It is listed only while it exists.
+    /// The agent's session with the leader. It is listed only while it exists, and, if a probe of
+    /// the agent has failed, only while it carries pings.
     Session(String),
     /// A new connection to the leader's public port, from a follower that forwards requests.
     ToLeader(u64),
@@ -66,6 +67,12 @@ impl Report {
 
     pub(super) fn works(&self, link: &Link) -> bool {
         self.path(link).is_some_and(|path| path.error.is_none())
+    }
+
+    /// Returns whether a connection to or from an agent has failed.
+    pub(super) fn has_lost(&self, agent: &str) -> bool {
+        let mut failed = self.paths.iter().filter(|path| path.error.is_some());
+        failed.any(|it| matches!(&it.link, Link::ToAgent(id) | Link::FromAgent(id) if id == agent))
     }
 
     /// Returns why requests cannot be forwarded to `leader`, once two probes in a row have failed.

@@ -89,12 +89,14 @@ impl Model {
             let report = Some(report.clone()).filter(|_| !faults.dead.contains(&id));
             let report = report.ok_or(Fault::new(Cause::NoContact, "dead"));
             let (age, in_contact_for) = (Duration::ZERO, Duration::MAX);
-            self.evidence.push(Evidence { id, is_voter: true, report, age, in_contact_for });
+            let (is_voter, lag, refusal) = (true, None, None);
+            let evidence = Evidence { id, is_voter, report, age, in_contact_for, lag, refusal };
+            self.evidence.push(evidence);
         }
         let (evidence, fitness) = (&self.evidence, &verdict::judge(&self.evidence));
         for (&own_id, (_, handover)) in &mut self.masters {
-            let followers = (1..=count).filter(|id| own_id == leader && *id != leader).collect();
-            let now = Situation { own_id, evidence, fitness, followers, sessions: self.sessions };
+            let is_leading = own_id == leader;
+            let now = Situation { own_id, evidence, fitness, is_leading, sessions: self.sessions };
             if let Some(to) = handover.step(&now, gap) {
                 assert_eq!(fitness.state(own_id), FitnessState::Unfit);
                 assert_eq!(fitness.state(to), FitnessState::Fit);
@@ -139,6 +141,40 @@ fn lasting_faults_give_a_verdict_a_tolerance_and_a_leader() {
         let found = (causes(&fitness), fitness.failures_tolerated, model.leader);
         assert_eq!(found, (expected.to_owned(), Some(tolerated), leader), "{faults:?}");
         assert_eq!(fitness.agent_faults, [], "{faults:?}");
+    }
+}
+
+#[test]
+fn a_spare_is_a_voter_that_could_take_part_in_a_commit() {
+    fn fault(member: &mut Evidence, causes: &[Cause]) {
+        let faults = causes.iter().map(|cause| Fault::new(*cause, cause.as_str()));
+        member.report.as_mut().unwrap().local.extend(faults);
+    }
+    type Change = fn(&mut Evidence);
+    let no = |obstacle| (Some(false), Some(obstacle), Some(0));
+    let cases: [(Change, _); 12] = [
+        (|_| {}, (Some(true), None, Some(1))),
+        (|it| fault(it, &[Cause::SecretsKey]), (Some(true), None, Some(1))),
+        (|it| it.lag = Some(1_001), no("it is 1001 entries behind")),
+        (|it| it.report = Err(Fault::new(Cause::NoContact, "dead")), no("dead")),
+        (|it| it.refusal = Some("rebuilding".to_owned()), no("rebuilding")),
+        (|it| fault(it, &[Cause::DiskFull]), no("disk_full")),
+        (|it| fault(it, &[Cause::DiskStalled]), no("disk_stalled")),
+        (|it| fault(it, &[Cause::Diverged]), no("diverged")),
+        // The result lists only the worse of these faults, which is harmless for a follower.
+        (|it| fault(it, &[Cause::SecretsKey, Cause::NoContact]), no("no_contact")),
+        (|it| it.report = Err(pending()), (None, None, None)),
+        (|it| it.age = Duration::from_secs(15), (None, None, None)),
+        (|it| it.is_voter = false, (None, None, Some(0))),
+    ];
+    for (index, (change, expected)) in cases.into_iter().enumerate() {
+        let mut all = Model::new(3).evidence;
+        change(&mut all[2]);
+        let fitness = verdict::judge(&all);
+        let third = &fitness.masters[2];
+        let found = (third.spare, third.obstacle.as_deref(), fitness.failures_tolerated);
+        assert_eq!(found, expected, "case {index}");
+        assert_eq!(verdict::missing_spare(&fitness).is_some(), third.spare == Some(false));
     }
 }
 

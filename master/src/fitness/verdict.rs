@@ -1,4 +1,5 @@
-//! Decides from the masters' reports who could lead. Pure.
+//! Decides from the masters' reports who could lead, and who is a spare: a voter that could take
+//! part in a commit now. Pure.
 //!
 //! A failed probe does not show which end is at fault. It counts against a master only if the same
 //! probe worked for another master during the same time, which rules out a dead or paused target.
@@ -29,6 +30,10 @@ pub(super) struct Evidence {
     /// The time since this master last failed to reach it. Earlier failures in its report are
     /// ignored, because they may stem from a partition that has healed.
     pub(super) in_contact_for: Duration,
+    /// The number of entries that it lacks, if it is too far behind. Only the leader knows it.
+    pub(super) lag: Option<u64>,
+    /// Why it would refuse to vote, according to its last response. That is newer than its report.
+    pub(super) refusal: Option<String>,
 }
 
 /// A period in the past, given by the ages of its ends.
@@ -41,6 +46,16 @@ struct Period {
 impl Evidence {
     pub(super) fn current(&self) -> Option<&Report> {
         self.report.as_ref().ok().filter(|_| self.age < AGE_MAX)
+    }
+
+    /// Returns why the member could not take part in a commit now.
+    fn obstacle(&self) -> Option<String> {
+        // `NoContact` includes a stalled thread, and a follower that finds itself behind.
+        let fatal = [Cause::NoContact, Cause::DiskFull, Cause::DiskStalled, Cause::Diverged];
+        let local = self.current().into_iter().flat_map(|report| &report.local);
+        let fault = local.chain(self.report.as_ref().err()).find(|it| fatal.contains(&it.cause));
+        let lag = self.lag.map(|lag| format!("it is {lag} entries behind"));
+        fault.map(|it| it.message.clone()).or_else(|| self.refusal.clone()).or(lag)
     }
 
     fn paths(&self) -> impl Iterator<Item = (&Path, Period)> {
@@ -78,7 +93,13 @@ pub(super) fn judge(all: &[Evidence]) -> Fitness {
         let ports = [Link::ToPeer(member.id), Link::ToLeader(member.id)];
         let closed = ports.iter().filter_map(|inbound| closed_port(all, member, inbound));
         let faults = own_faults(all, member).into_iter().chain(closed);
-        MasterFitness::new(member.id, age, faults.collect())
+        let mut result = MasterFitness::new(member.id, age, faults.collect());
+        if member.is_voter {
+            result.obstacle = member.obstacle();
+            let is_known = result.obstacle.is_some() || member.current().is_some();
+            result.spare = is_known.then_some(result.obstacle.is_none());
+        }
+        result
     }));
     fitness.agent_faults = agent_faults(all);
     let [least, most] = [false, true].map(|it| failures_tolerated(all, &fitness.masters, it));
@@ -197,8 +218,8 @@ pub(super) fn is_cut_off(all: &[Evidence], leader: &Evidence) -> bool {
     lost.count() > kept.count()
 }
 
-/// Returns the largest number of lost voters that always leaves a usable one with a quorum. A voter
-/// whose state is unknown counts as usable if `is_optimistic`.
+/// Returns the largest number of lost voters that always leaves a quorum of spares, one of which
+/// could lead the others. What is unknown counts in a voter's favour if `is_optimistic`.
 fn failures_tolerated(
     all: &[Evidence],
     results: &[MasterFitness],
@@ -208,14 +229,11 @@ fn failures_tolerated(
     if !(1..=VOTERS_MAX).contains(&voters.len()) {
         return None;
     }
-    let can_vote = |it: &MasterFitness| {
-        let fatal = [Cause::NoContact, Cause::DiskStalled, Cause::Diverged];
-        it.faults.iter().all(|fault| !fatal.contains(&fault.cause))
-    };
+    let is_spare = |it: &MasterFitness| it.spare.unwrap_or(is_optimistic);
     let is_open = |it: &MasterFitness| is_optimistic && it.state == FitnessState::Unknown;
     let survives = |lost: &u32| {
         let left = voters.iter().enumerate().filter(|(index, _)| (lost >> index) & 1 == 0);
-        let left = left.map(|(_, voter)| *voter).filter(|(_, result)| can_vote(result));
+        let left = left.map(|(_, voter)| *voter).filter(|(_, result)| is_spare(result));
         left.clone().any(|(candidate, result)| {
             let reaches = |id| candidate.current().is_some_and(|it| it.works(&Link::ToPeer(id)));
             let votes = left.clone().filter(|(_, voter)| {
@@ -227,6 +245,13 @@ fn failures_tolerated(
     };
     let fatal = (0..1_u32 << voters.len()).filter(|lost| !survives(lost));
     fatal.map(|lost| lost.count_ones().saturating_sub(1)).min()
+}
+
+/// Names a voter that is known to be no spare.
+pub(super) fn missing_spare(fitness: &Fitness) -> Option<String> {
+    fitness.masters.iter().find_map(|MasterFitness { id, obstacle, .. }| {
+        Some(format!("it is degraded: master {id} is no spare, because {}", obstacle.as_ref()?))
+    })
 }
 
 /// Names a voter that is not shown to be fit by a report of at most `age_max`. Agents that no

@@ -84,26 +84,13 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Checks that every voter answers this leader now, has caught up and would vote.
-    ///
-    /// # Errors
-    /// Names the first voter that does not.
-    pub async fn check_voters(&self) -> Result<(), MembershipError> {
-        let others =
-            |view: &MembershipView| view.voters_with(&[], &[view.own_id]).into_iter().map(MasterId);
+    /// Waits for up to an election timeout until every voter has answered this leader.
+    pub async fn wait_for_voters(&self) {
         let check = |view: &MembershipView| {
-            others(view).try_for_each(|id| view.check_responsive(id).and(view.check_caught_up(id)))
+            let mut voters = view.voters_with(&[], &[]).into_iter();
+            voters.try_for_each(|id| view.check_responsive(MasterId(id)))
         };
-        let view = self.wait_for_view(self.inner.config.election_timeout_max(), check).await?;
-        for id in others(&view) {
-            // A master in quarantine still acknowledges heartbeats.
-            let hello = self.identify_peer(id, &view.check_member(id)?.addr).await?;
-            if !hello.unhealthy.is_empty() {
-                let reason = format!("master {id} cannot vote: {}", hello.unhealthy);
-                return Err(MembershipError::Impossible { reason });
-            }
-        }
-        Ok(())
+        drop(self.wait_for_view(self.inner.config.election_timeout_max(), check).await);
     }
 }
 
@@ -113,9 +100,10 @@ impl From<ProposeError> for MembershipError {
             ProposeError::NotLeader { leader } => Self::NotLeader { leader },
             ProposeError::NoQuorum => Self::NoQuorum,
             ProposeError::Stopped => Self::Stopped,
-            ProposeError::TooLarge { .. } | ProposeError::TooNew { .. } | ProposeError::Unknown => {
-                Self::Unknown
-            }
+            ProposeError::TooLarge { .. }
+            | ProposeError::TooNew { .. }
+            | ProposeError::DiskFull
+            | ProposeError::Unknown => Self::Unknown,
         }
     }
 }

@@ -10,9 +10,11 @@ use resources::types::id::MasterId;
 use tokio::time::Instant;
 
 use super::MembershipView;
+use crate::error::ProposeError;
+use crate::leadership::Leadership;
 use crate::machine::Machine;
 use crate::node::Node;
-use crate::progress::{Progress, Pulse, Stage};
+use crate::progress::{Progress, Pulse, Reason, Stage};
 
 const REPORT_BYTES_MAX: usize = 16 << 10;
 
@@ -88,6 +90,25 @@ impl<M: Machine> Node<M> {
         let wall = UNIX_EPOCH.checked_add(Duration::from_micros(hello.wall_micros));
         let wall = wall.filter(|wall| *wall != UNIX_EPOCH);
         Ok(PeerProbe { report: hello.report, wall, unhealthy: hello.unhealthy })
+    }
+
+    /// Returns the share of this leader's recent heartbeats that a member has answered late.
+    #[must_use]
+    pub fn late_heartbeats(&self, id: MasterId) -> Option<f64> {
+        self.inner.members.round_trips.late_share_of(id.0)
+    }
+
+    /// Transfers leadership, and tells the peers that this node was unfit to lead.
+    ///
+    /// # Errors
+    /// See [`Node::transfer_leadership`].
+    pub async fn resign_as_unfit(&self, to: MasterId) -> Result<(), ProposeError> {
+        let leadership = *self.inner.leadership.borrow();
+        // A transfer that has started ends the term even if it fails.
+        if let Leadership::Leading { term } = leadership {
+            self.progress().record_own_term(term.0, Reason::Unfit);
+        }
+        self.transfer_leadership(Some(to)).await
     }
 
     /// Sets the members to pass over when this node chooses a successor and another voter responds.

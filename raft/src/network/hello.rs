@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use crate::adapter::codec;
 use crate::health::disk_reserve::DiskReserve;
 use crate::membership::peers::Members;
-use crate::progress::Stage;
+use crate::progress::Reason;
 
 /// Protocol version that this build sends, and the highest that it accepts.
 const PROTOCOL: u32 = 1;
@@ -156,7 +156,7 @@ impl Handshake {
     /// Builds the hello for node `to`, which is 0 in a response.
     pub(crate) fn hello(&self, to: u64) -> wire::Hello {
         let (cluster, progress) = (self.cluster.read().clone(), &self.members.progress);
-        let stalled = progress.own_term().map(|(term, stage)| (term, stage.name().to_owned()));
+        let stalled = progress.own_term().map(|(term, reason)| (term, reason.name().to_owned()));
         let (stalled_term, stalled_stage) = stalled.unwrap_or_default();
         wire::Hello {
             protocol: PROTOCOL,
@@ -300,8 +300,8 @@ impl Handshake {
                 Ok(hello)
             }
             Ok(()) => {
-                if let Some(stage) = Stage::ALL.iter().find(|it| it.name() == hello.stalled_stage) {
-                    self.members.progress.record_term(hello.stalled_term, *stage);
+                if let Some(reason) = Reason::from_name(&hello.stalled_stage) {
+                    self.members.progress.record_term(hello.stalled_term, reason);
                 }
                 self.members.record_claim(&hello);
                 self.other_lineages.lock().remove(&hello.node);

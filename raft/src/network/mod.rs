@@ -46,7 +46,7 @@ pub use member_calls::MemberCallHandler;
 pub(crate) use round_trips::RoundTrips;
 pub(crate) use server::{PeerService, serve};
 pub(crate) use tie_break::TieBreak;
-pub(crate) use trials::Trials;
+pub(crate) use trials::{Trial, Trials};
 
 /// Connect timeout, which must cover two round trips with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,5 +1,6 @@
 //! Trials, in which a node shows that it could carry a write of ordinary size: it syncs its disk,
-//! passes a job through `apply`, and has a quorum do the same. A trial changes no state.
+//! passes a job through `apply`, and has a quorum do the same. To replace a slow thread, it also
+//! keeps its event loop busy. A trial changes no state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,6 +28,17 @@ use crate::progress::Stage;
 /// Fills a jumbo frame, and fits TCP's initial window, so it costs no further round trip.
 const PADDING: Bytes = Bytes::from_static(&[0; 9 << 10]);
 
+/// The test that the successor of a stalled leader must pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Trial {
+    /// The leader's stalled stage.
+    pub(crate) stage: Stage,
+    /// The time allowed for each stage.
+    pub(crate) budget: Duration,
+    /// The number of iterations that the event loop must complete in that time.
+    pub(crate) turns: u32,
+}
+
 /// Runs this node's trials, and requests those of others.
 pub(crate) struct Trials<M: Machine> {
     pub(crate) raft: Raft<M>,
@@ -51,7 +63,8 @@ impl<M: Machine> Trials<M> {
     }
 
     /// Returns whether `voter` could lead in place of this node, whose `stage` is stalled.
-    pub(crate) async fn could_replace(&self, voter: u64, stage: Stage, budget: Duration) -> bool {
+    pub(crate) async fn could_replace(&self, voter: u64, trial: Trial) -> bool {
+        let Trial { stage, budget, turns } = trial;
         // A leader that cannot replicate has the longest log, so it votes for nobody else.
         let is_cut_off = stage.stops_replication();
         let request = wire::TrialRequest {
@@ -59,6 +72,7 @@ impl<M: Machine> Trials<M> {
             as_leader: true,
             without: if is_cut_off { self.handshake.node() } else { 0 },
             padding: Bytes::new(),
+            turns,
         };
         // The connection of the heartbeats works, or the followers would elect by themselves.
         let Ok(peer) = self.dialer.member(voter, Lane::Control) else { return false };
@@ -84,13 +98,15 @@ impl<M: Machine> Trials<M> {
         let local = async {
             self.log.test_sync().await.is_ok() && self.state.test_apply(committed).await.is_ok()
         };
+        let turns = timeout(budget, self.members.progress.run_loop(request.turns));
         let quorum = async { !request.as_leader || self.quorum_passes(request, budget).await };
-        tokio::join!(timeout(budget, local), quorum) == (Ok(true), true)
+        tokio::join!(timeout(budget, local), turns, quorum) == (Ok(true), Ok(()), true)
     }
 
     async fn quorum_passes(&self, request: &wire::TrialRequest, budget: Duration) -> bool {
         let peers = self.other_voters().filter(|id| *id != request.without);
-        let request = &wire::TrialRequest { as_leader: false, padding: PADDING, ..*request };
+        let request =
+            &wire::TrialRequest { as_leader: false, padding: PADDING, turns: 0, ..*request };
         let mut calls: FuturesUnordered<_> = peers
             .map(|id| async move { self.call(id, request.clone(), budget).await.map(|()| id) })
             .collect();

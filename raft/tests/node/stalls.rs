@@ -1,8 +1,13 @@
 //! Tests the rule of progress, with disks that are full or blocked and with stalled applications.
 
-use raft::{Leadership, Limits, Node, Stage};
+use std::time::Duration;
+
+use raft::{Leadership, Limits, Node, Reason, Stage};
 use raft_test_support::register::{Register, put};
 use resources::types::id::Term;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use crate::harness::{Cluster, eventually};
 
@@ -124,12 +129,10 @@ async fn full_disk_leads_only_if_nobody_else_can() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader_after(0).await;
     let full = |id: u64| cluster.nodes[&id].status().is_disk_full;
-    let reserve = cluster.config(old).work_dir.join("headroom");
-    eventually("the disk reserve file", || reserve.exists().then_some(())).await;
     cluster.gates[&old].set_free_bytes(10);
     let (next, _) = cluster.leader_after(term.0).await;
     assert_ne!(next, old);
-    assert!(full(old) && !reserve.exists());
+    assert!(full(old));
     assert!(!cluster.nodes[&old].is_out_of_space(), "the new leader has free space");
     cluster.write(1).await;
     // With all disks full, the leader stays and accepts proposals.
@@ -152,6 +155,20 @@ async fn full_disk_leads_only_if_nobody_else_can() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_followers_replace_a_dead_leader() {
+    let mut cluster = Cluster::start(3, Limits::default()).await;
+    let (old, term) = cluster.leader_after(0).await;
+    cluster.gates.iter().filter(|(id, _)| **id != old).for_each(|(_, it)| it.set_free_bytes(10));
+    eventually("a lack of space", || cluster.nodes[&old].is_out_of_space().then_some(())).await;
+    // Without a refused connection, only the timers can start the election.
+    cluster.faults.values().for_each(|faults| faults.ignore_probes());
+    cluster.kill(old);
+    let (next, _) = cluster.leader_after(term.0).await;
+    assert!(cluster.nodes[&next].is_out_of_space());
+    cluster.write(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_leader_gives_way_only_to_a_voter_that_runs() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader_after(0).await;
@@ -162,14 +179,47 @@ async fn a_stalled_leader_gives_way_only_to_a_voter_that_runs() {
     assert_eq!(leader_term(node), Some(term));
     pulses.retain(|(id, _)| *id != next);
     assert_eq!(cluster.leader_after(term.0).await.0, next);
-    let cause = cluster.nodes[&next].progress().last_stall_in(term.0..term.0 + 1);
-    assert_eq!(cause, Some(Stage::Loop));
+    let cause = cluster.nodes[&next].progress().last_reason_in(term.0..term.0 + 1);
+    assert_eq!(cause, Some(Reason::Stalled(Stage::Loop)));
+}
+
+/// All loops but the leader's are on time while they are idle. Only one keeps up with work.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_starved_loop_is_replaced_only_by_a_faster_one() {
+    let cluster = Cluster::start(3, Limits::default()).await;
+    let (old, term) = cluster.leader_after(0).await;
+    let (node, next) = (&cluster.nodes[&old], cluster.follower().await);
+    let (_stalled, fast) = (node.pulse(Stage::Loop), CancellationToken::new());
+    let mut loops = JoinSet::new();
+    for (id, follower) in cluster.nodes.iter().filter(|(id, _)| **id != old) {
+        let pulse = follower.pulse(Stage::Loop);
+        let fast = if *id == next { fast.clone() } else { CancellationToken::new() };
+        loops.spawn(async move {
+            loop {
+                tokio::select! {
+                    () = sleep(Duration::from_millis(100)) => {}
+                    () = pulse.wanted(), if fast.is_cancelled() => {}
+                }
+                pulse.beat();
+            }
+        });
+    }
+    eventually("a stuck loop", || node.progress().stuck(&[Stage::Loop])).await;
+    assert_eq!(leader_term(node), Some(term));
+    fast.cancel();
+    assert_eq!(cluster.leader_after(term.0).await.0, next);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_gives_way_once_its_followers_have_lost_its_public_port() {
+async fn a_busy_leader_gives_way_once_its_followers_have_lost_its_public_port() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader_after(0).await;
+    let (node, mut writer) = (cluster.nodes[&old].clone(), JoinSet::new());
+    writer.spawn(async move {
+        while node.propose(put(1, 1)).await.is_ok() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    });
     cluster.nodes.values().for_each(|it| it.progress().report_unreachable(Some(term.0)));
     assert_ne!(cluster.leader_after(term.0).await.0, old);
     assert_eq!(cluster.nodes[&old].progress().last_resignation().unwrap().0, Stage::PublicPath);

@@ -104,7 +104,7 @@ pub(crate) async fn run(
     command: Command,
 ) -> Result<(), Failure> {
     if let Command::Remove { id, .. } | Command::Replace { old: id, .. } = command {
-        for warning in unfit_without(id, &status::fitness(client).await) {
+        for warning in removal_warnings(id, &status::fitness(client).await) {
             anstream::eprintln!("warning: {}", escape::line(warning));
         }
     }
@@ -146,14 +146,24 @@ pub(crate) async fn run(
     members(client, output, &ListFlags::default()).await
 }
 
-/// Describes the unfit masters that remain after a removal. The removed one may have what they
-/// lack, such as the last copy of the secrets key.
-fn unfit_without(removed: u64, fitness: &Fitness) -> Vec<String> {
-    let unfit = fitness.masters.iter().filter(|it| it.state == FitnessState::Unfit);
-    let remaining = unfit.filter(|it| it.id != removed);
-    remaining
-        .map(|it| format!("master {} remains, and is unfit: {}", it.id, it.reasons()))
-        .collect()
+/// Describes the faulty masters that remain after a removal. The removed one may have what they
+/// lack, such as the last entries or the last copy of the secrets key. Masters up to 0.6.0 name no
+/// spares, so they cause only the warnings about fitness.
+fn removal_warnings(removed: u64, fitness: &Fitness) -> Vec<String> {
+    let remaining = || fitness.masters.iter().filter(|it| it.id != removed);
+    let mut warnings = Vec::from_iter(remaining().filter_map(|it| {
+        let fault = if it.state == FitnessState::Unfit {
+            format!("unfit: {}", it.reasons())
+        } else {
+            format!("no spare: {}", it.obstacle.as_ref()?)
+        };
+        Some(format!("master {} remains, and is {fault}", it.id))
+    }));
+    let is_needed = fitness.is_spare(removed) && fitness.failures_tolerated == Some(0);
+    if is_needed && remaining().any(|it| it.spare == Some(false)) {
+        warnings.push(format!("writes may stop without master {removed}; repair the others first"));
+    }
+    warnings
 }
 
 async fn members(client: &mut Client, output: Output, view: &ListFlags) -> Result<(), Failure> {
@@ -204,12 +214,13 @@ fn with_fitness(members: &[Member], json: Value, fitness: &Fitness) -> Listing {
     let column = listing.default_columns;
     listing.default_columns += 1;
     listing.headers.insert(column, "FITNESS");
-    listing.headers.extend(["TESTED", "REASON"]);
+    listing.headers.extend(["TESTED", "REASON", "SPARE"]);
     for (index, (row, member)) in listing.rows.iter_mut().zip(members).enumerate() {
         let result = fitness.master(member.id);
         let age = result.and_then(|it| it.age_seconds).map(|age| format!("{age:.0}s ago"));
         row.insert(column, fitness.state(member.id).to_string());
         row.extend([cell(&age), cell(&result.map(|it| it.reasons()))]);
+        row.push(cell(&result.and_then(|it| it.spare).map(|it| if it { "yes" } else { "no" })));
         if let Some(Value::Object(entry)) = listing.json.get_mut(index) {
             entry.insert("fitness".to_owned(), json!(result));
         }
@@ -233,14 +244,22 @@ mod tests {
     use crate::cli::tests::parsed;
 
     #[test]
-    fn a_removal_warns_of_the_unfit_masters_that_remain() {
+    fn a_removal_warns_of_the_faulty_masters_that_remain() {
         let fault = schema::FitnessFault::new(schema::FitnessCause::SecretsKey, "no key");
         let mut fitness = Fitness::default();
         for (id, faults) in [(1, vec![fault]), (2, vec![])] {
             fitness.masters.push(schema::MasterFitness::new(id, None, faults));
         }
-        assert_eq!(unfit_without(2, &fitness), ["master 1 remains, and is unfit: no key"]);
-        assert!(unfit_without(1, &fitness).is_empty());
+        assert_eq!(removal_warnings(2, &fitness), ["master 1 remains, and is unfit: no key"]);
+        assert!(removal_warnings(1, &fitness).is_empty());
+
+        (fitness.masters[1].spare, fitness.failures_tolerated) = (Some(false), Some(0));
+        fitness.masters[1].obstacle = Some("it is behind".to_owned());
+        let remains = "master 2 remains, and is no spare: it is behind";
+        assert_eq!(removal_warnings(1, &fitness), [remains]);
+        fitness.masters[0].spare = Some(true);
+        let stop = "writes may stop without master 1; repair the others first";
+        assert_eq!(removal_warnings(1, &fitness), [remains, stop]);
     }
 
     #[test]

@@ -61,8 +61,13 @@ fn tolerance(fitness: &Fitness) -> String {
         Some(1) => "the cluster can lose 1 master".to_owned(),
         Some(count) => format!("the cluster can lose {count} masters"),
     };
+    let obstacles = fitness.masters.iter().filter_map(|it| {
+        Some(format!("master {} is no spare: {}\n", it.id, escape::line(it.obstacle.as_ref()?)))
+    });
     let are_all_fit = fitness.masters.iter().all(|it| it.state == FitnessState::Fit);
-    text + if are_all_fit { "\n" } else { " (see: holdfast doctor)\n" }
+    obstacles.collect::<String>()
+        + &text
+        + if are_all_fit { "\n" } else { " (see: holdfast doctor)\n" }
 }
 
 /// Whether some masters answer, and none of them knows a leader.

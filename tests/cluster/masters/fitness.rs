@@ -53,7 +53,9 @@ async fn a_master_without_the_key_is_reported_and_hands_over() {
 
     let (third, file) = (Member::Master(2), dev.dir().join("missing.key"));
     dev.cluster.stop_members(&[third]).await.unwrap();
-    expect(&dev, "status", "the cluster can lose 0 masters").await;
+    let verdict = "master 3 is no spare: it does not answer the cluster can lose 0 masters";
+    expect(&dev, "status", verdict).await;
+    expect(&dev, "doctor", "the cluster can lose no master: master 3 is no spare").await;
     dev.cluster.set_flag(third, "secrets-key", file.to_str().unwrap());
     dev.cluster.start(third).unwrap();
     expect(&dev, "server list", " unfit").await;
@@ -67,6 +69,7 @@ async fn a_master_without_the_key_is_reported_and_hands_over() {
     }
     expect_handover(&dev, 2, "cannot decrypt secrets").await;
     expect_election(&dev, "unplanned").await;
+    expect(&dev, "server elections", " unfit").await;
     dev.cluster.stop_members(&[Member::Master(dev.leader().await)]).await.unwrap();
     expect_election(&dev, "stop").await;
 }

@@ -23,6 +23,11 @@ static MEMBERS: List<(Member, Option<Server>, Option<MasterFitness>)> = List {
             Some(it) => cell::state(it.state.as_str()).note(it.reasons()),
             None => cell::state("unknown"),
         }),
+        ("Spare", "", |(.., fitness)| {
+            let spare = fitness.as_ref().and_then(|it| it.spare);
+            let obstacle = fitness.as_ref().and_then(|it| it.obstacle.clone());
+            field(&spare.map(|it| if it { "yes" } else { "no" })).note(obstacle.unwrap_or_default())
+        }),
         ("Address", "", |(it, ..)| field(&it.advertise).class("mono")),
         ("Term", "", |(_, own, _)| field(&own.as_ref().map(|it| it.term))),
         ("Lag in entries", "", |(it, ..)| field(&it.lag)),

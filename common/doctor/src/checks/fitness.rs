@@ -1,12 +1,16 @@
-//! Reports the masters that could not lead, and the paths that a failover would lack.
+//! Reports the masters that could not lead or are no spares, the paths that a failover would lack,
+//! and lossy links.
 
 use std::collections::BTreeMap;
 
-use schema::{FitnessCause as Cause, FitnessFault, FitnessState, MasterFitness};
+use schema::{Fitness, FitnessCause as Cause, FitnessFault, FitnessState, MasterFitness};
 
 use super::manual;
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
+
+/// The share of late heartbeats from which a link is reported.
+const LATE_SHARE_MAX: f64 = 0.1;
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let (mut findings, all) = (Vec::new(), faults(survey));
@@ -35,7 +39,35 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         let (message, advice) = (fault.message.clone(), manual(advice(fault.cause)));
         Finding::new(Severity::Warning, Kind::FailoverPath, Subject::Agents, message, advice)
     }));
+    if let Some((id, view)) = survey.leader().and_then(|it| survey.fitness.get_key_value(&it.id)) {
+        findings.extend(missing_spares(view));
+        findings.extend(view.masters.iter().filter_map(|follower| lossy_link(*id, follower)));
+    }
     findings
+}
+
+fn note(message: String, advice: &str) -> Finding {
+    Finding::new(Severity::Note, Kind::Master, Subject::Masters, message, manual(advice))
+}
+
+/// Reports the leader's verdict. It is a note, because each lasting cause has its own finding.
+fn missing_spares(view: &Fitness) -> Option<Finding> {
+    let obstacles = Vec::from_iter(view.masters.iter().filter_map(|it| {
+        Some(format!("master {} is no spare, because {}", it.id, it.obstacle.as_ref()?))
+    }));
+    (view.failures_tolerated == Some(0) && !obstacles.is_empty()).then(|| {
+        let message = format!("the cluster can lose no master: {}", obstacles.join("; "));
+        note(message, "stop no other master until `holdfast status` says that it can lose one")
+    })
+}
+
+fn lossy_link(leader: u64, follower: &MasterFitness) -> Option<Finding> {
+    let percent = follower.late_heartbeats.filter(|share| *share >= LATE_SHARE_MAX)? * 100.0;
+    let message = format!(
+        "master {} has answered {percent:.0}% of the recent heartbeats of master {leader} late",
+        follower.id
+    );
+    Some(note(message, "check the link between them for packet loss with `ping`, and their load"))
 }
 
 /// Prefers a definite result, and then a master's own, which is the most recent.

@@ -1,4 +1,4 @@
-//! Whether each master could lead.
+//! Whether each master could lead, and whether it could take part in a commit.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -22,6 +22,21 @@ pub struct Fitness {
     /// The last stall for which it gave way as leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resignation: Option<MasterStall>,
+    /// The files in which the responding master has found damage since its start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damaged_files: Vec<DamagedFile>,
+}
+
+/// A file of a master whose data did not match its checksums.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DamagedFile {
+    /// The path on the master's host.
+    pub path: String,
+    /// The last damage that was found in it.
+    pub message: String,
+    /// Whether the master has replaced or purged the damaged data.
+    pub repaired: bool,
 }
 
 /// A part of the path of a write that makes no progress.
@@ -48,6 +63,12 @@ impl Fitness {
     pub fn state(&self, id: u64) -> FitnessState {
         self.master(id).map_or(FitnessState::Unknown, |master| master.state)
     }
+
+    /// Returns whether a member is known to be a spare.
+    #[must_use]
+    pub fn is_spare(&self, id: u64) -> bool {
+        self.master(id).is_some_and(|master| master.spare == Some(true))
+    }
 }
 
 /// Whether one master could lead.
@@ -62,6 +83,15 @@ pub struct MasterFitness {
     pub age_seconds: Option<f64>,
     /// Why it is unfit, or else why its state is unknown.
     pub faults: Vec<FitnessFault>,
+    /// Whether this voter could take part in a commit now. Null for a learner, or if unknown.
+    pub spare: Option<bool>,
+    /// Why `spare` is false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
+    /// The share, from 0 to 1, of the heartbeats of the last 30 s that it answered late. Only the
+    /// leader knows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub late_heartbeats: Option<f64>,
 }
 
 impl MasterFitness {
@@ -70,7 +100,7 @@ impl MasterFitness {
     pub fn new(id: u64, age_seconds: Option<f64>, mut faults: Vec<FitnessFault>) -> Self {
         let state = faults.iter().map(|it| it.cause.state()).max().unwrap_or(FitnessState::Fit);
         faults.retain(|fault| fault.cause.state() == state);
-        Self { id, state, age_seconds, faults }
+        Self { id, state, age_seconds, faults, spare: None, obstacle: None, late_heartbeats: None }
     }
 
     /// Joins the messages of the faults.

@@ -130,7 +130,7 @@ versioned! {
     } + {
         /// Null if the masters have not recorded the cause, as during an upgrade.
         pub cause: Option<ElectionCause>,
-        /// The cause of the stall for which the previous leader gave way, such as `large_packets`.
+        /// The fault for which the previous leader gave way, such as `large_packets` or `unfit`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub stall: Option<String>,
     }

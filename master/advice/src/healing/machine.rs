@@ -25,6 +25,8 @@ pub struct Master {
     pub id: MasterId,
     /// Whether the quorum counts it.
     pub is_voter: bool,
+    /// Whether it is a voter that could take part in a commit now.
+    pub is_spare: bool,
     /// Whether it is the leader, or answers the leader.
     pub answers: bool,
     /// Its public address and its Raft address.
@@ -96,7 +98,7 @@ fn master_on(agent: &Agent, masters: &[Master]) -> Option<(u64, bool)> {
     let answering = masters.iter().filter(|it| it.answers);
     let (there, elsewhere): (Vec<_>, Vec<_>) = answering.partition(is_there);
     let voters = masters.iter().filter(|it| it.is_voter).count();
-    let remaining = elsewhere.iter().filter(|it| it.is_voter).count();
+    let remaining = elsewhere.iter().filter(|it| it.is_spare).count();
     there.first().map(|it| (it.id.0, remaining * 2 <= voters))
 }
 

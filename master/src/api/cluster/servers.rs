@@ -84,6 +84,11 @@ pub(crate) async fn fitness(app: &App, request: &ApiRequest) -> Result<Response,
     fitness.commits = commits;
     fitness.stall = node.progress().stalls().first().map(|it| describe(it.stage, it.duration));
     fitness.resignation = node.progress().last_resignation().map(|(it, age)| describe(it, age));
+    let damaged = |damage: raft::Damage| {
+        let (path, message) = (damage.path.display().to_string(), damage.reason);
+        build!(schema::DamagedFile { path, message, repaired: damage.is_repaired })
+    };
+    fitness.damaged_files = node.damage().into_iter().map(damaged).collect();
     respond::json(request, &fitness)
 }
 
@@ -95,9 +100,9 @@ pub(crate) async fn local_faults(app: &App) -> Vec<FitnessFault> {
     // Released clients know a closed set of causes, so a stall takes the nearest one.
     faults.extend(app.handle.node().progress().stalls().iter().filter_map(|stall| {
         let cause = match stall.stage {
-            Stage::Apply | Stage::Loop | Stage::Port => FitnessCause::NoContact,
+            Stage::Apply | Stage::Loop | Stage::Port | Stage::CatchUp => FitnessCause::NoContact,
             Stage::PublicPath | Stage::LargePackets => FitnessCause::PeerPath,
-            Stage::Log | Stage::Quorum | Stage::CatchUp => return None,
+            Stage::Log | Stage::Quorum => return None,
         };
         Some(FitnessFault::new(cause, stall.stage.symptom()))
     }));

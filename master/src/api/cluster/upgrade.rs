@@ -43,7 +43,10 @@ pub(crate) async fn finish(app: &App, request: &mut ApiRequest) -> Result<Respon
     let previous_level = app.view(request, Consistency::Linearizable).await?.state.level();
     if target_level(previous_level, &members(app)).is_err() {
         // A new leader may not have heard from everyone yet.
-        drop(tokio::time::timeout(CONTACT_WAIT_MAX, Box::pin(app.handle.check_voters())).await);
+        drop(
+            tokio::time::timeout(CONTACT_WAIT_MAX, Box::pin(app.handle.node().wait_for_voters()))
+                .await,
+        );
         app.view(request, Consistency::Linearizable).await?;
     }
     let target = target_level(previous_level, &members(app)).map_err(|reasons| {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use edge::media::Media;
-use raft::{MembershipError, Role};
+use raft::Role;
 use resources::types::id::Term;
 use schema::{DrillAction, DrillRequest, DrillStatus, RunningDrill};
 use serde::de::DeserializeOwned;
@@ -136,18 +136,15 @@ async fn find_refusal(
     }
     let voters = app.handle.members().iter().filter(|it| it.role == Role::Voter).count();
     let is_settled = *app.settled_term.lock() == Some(view.term);
-    let reason = match app.handle.check_voters().await {
-        Err(MembershipError::NotLeader { .. } | MembershipError::Stopped) => {
-            return Err(app.not_leader_error(request));
-        }
-        Err(error) => format!("it is degraded: {error}"),
-        Ok(()) if voters < VOTERS_MIN => {
-            format!("a drill needs {VOTERS_MIN} voting masters, and it has {voters}")
-        }
-        Ok(()) if view.state.drill().is_some() && !is_settled => {
-            format!("master {} has only just taken over, or still awaits agents", view.identity.id)
-        }
-        Ok(()) => return Ok(app.check_fitness().await.err().map(DrillRefusal::Degraded)),
+    let reason = if voters < VOTERS_MIN {
+        format!("a drill needs {VOTERS_MIN} voting masters, and it has {voters}")
+    } else if view.state.drill().is_some() && !is_settled {
+        format!("master {} has only just taken over, or still awaits agents", view.identity.id)
+    } else {
+        let Err(objection) = app.check_fitness().await else { return Ok(None) };
+        // Only a leader's verdict counts, and the check may have outlasted its term.
+        app.view(request, Consistency::Linearizable).await?;
+        objection
     };
     Ok(Some(DrillRefusal::Degraded(reason)))
 }

@@ -1,5 +1,5 @@
 //! `GET /api/v1/elections`. The causes are replicated. Each process measures its own gaps, and
-//! hears from a leader which stall made it give way.
+//! hears from a leader which fault made it give way.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -40,8 +40,8 @@ impl Elections {
         // A leader that gave way before its first commit has no election in the list.
         let mut previous = 0;
         for (term, election) in &mut all {
-            let stage = progress.last_stall_in(std::mem::replace(&mut previous, *term)..*term);
-            election.stall = stage.map(|stage| stage.name().to_owned());
+            let reason = progress.last_reason_in(std::mem::replace(&mut previous, *term)..*term);
+            election.stall = reason.map(|reason| reason.name().to_owned());
         }
         all.into_values().rev().take(ELECTIONS_MAX).collect()
     }

@@ -140,9 +140,8 @@ async fn accept(
     let pulse = service.app.handle.node().pulse(raft::Stage::Port);
     let mut beats = interval(PULSE_INTERVAL);
     beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let is_failing = AtomicBool::new(false);
-    let mut incoming =
-        stream::repeat(()).then(|()| next_connection(&listener, &is_failing)).boxed();
+    let is_failing = &service.app.is_accept_failing;
+    let mut incoming = stream::repeat(()).then(|()| next_connection(&listener, is_failing)).boxed();
     loop {
         // All branches are cancel-safe: the stream keeps an accepted socket.
         tokio::select! {

@@ -30,8 +30,8 @@ use crate::leadership::backoff::Backoff;
 use crate::leadership::handover::{best_successor, has_successor_with_space, step_down};
 use crate::leadership::{LeaderContact, Leadership};
 use crate::machine::Machine;
-use crate::network::Trials;
-use crate::progress::{Progress, Stage};
+use crate::network::{Trial, Trials};
+use crate::progress::{Progress, Reason, Stage};
 
 /// The limit of a stage exceeds the longest election timeout by this much. With the defaults it is
 /// 1.5 s: long enough for two retransmissions of a packet, or for a disk's hiccup.
@@ -68,16 +68,16 @@ impl<M: Machine> Monitor<M> {
             sleep(self.heartbeat.min(NodeConfig::HEARTBEAT)).await;
             while handovers.try_join_next().is_some() {}
             rule.observe(&sampler.take(&self));
-            let must_leave = self.must_leave();
+            let reason_to_leave = self.reason_to_leave();
             let leadership = *self.leadership.borrow();
             if let Leadership::Leading { term } = leadership {
-                if must_leave {
+                if let Some(reason) = reason_to_leave {
                     let to = self.successor(|_| true);
-                    handovers.extend(to.map(|to| self.resign(term.0, to, None)));
-                } else if let Some((stage, budget)) = rule.reason_to_give_way() {
-                    if let Some(to) = self.search(search.get_or_insert_default(), stage, budget) {
-                        rule.record_resignation(stage);
-                        handovers.spawn(self.resign(term.0, to, Some(stage)));
+                    handovers.extend(to.map(|to| self.resign(term.0, to, reason)));
+                } else if let Some(trial) = rule.reason_to_give_way() {
+                    if let Some(to) = self.search(search.get_or_insert_default(), trial) {
+                        rule.record_resignation(trial.stage);
+                        handovers.spawn(self.resign(term.0, to, Reason::Stalled(trial.stage)));
                     }
                 } else if !rule.is_starved() {
                     search = None;
@@ -86,7 +86,7 @@ impl<M: Machine> Monitor<M> {
                 search = None;
             }
             self.publish(&rule);
-            let may_campaign = !must_leave && self.backoff.allows_campaign();
+            let may_campaign = reason_to_leave.is_none() && self.backoff.allows_campaign();
             if may_campaign != std::mem::replace(&mut could_campaign, may_campaign) {
                 self.trials.raft.runtime_config().elect(may_campaign);
             }
@@ -97,12 +97,16 @@ impl<M: Machine> Monitor<M> {
         &self.trials.members.progress
     }
 
-    /// Returns whether the state is quarantined, or the disk is full and another voter has space.
-    fn must_leave(&self) -> bool {
+    /// Returns the fault with which this node neither leads nor campaigns. A full disk is one only
+    /// if another voter has space.
+    fn reason_to_leave(&self) -> Option<Reason> {
         let Trials { raft, state, handshake, .. } = &*self.trials;
-        state.quarantine().is_active()
-            || self.disk_reserve.is_full()
-                && has_successor_with_space(raft, handshake, self.timeout)
+        if state.quarantine().is_active() {
+            return Some(Reason::Diverged);
+        }
+        (self.disk_reserve.is_full()
+            && has_successor_with_space(raft, handshake, &self.leader_contact, self.timeout))
+        .then_some(Reason::DiskFull)
     }
 
     fn publish(&self, rule: &Rule) {
@@ -122,9 +126,9 @@ impl<M: Machine> Monitor<M> {
 
     /// Returns the best voter that has passed a trial since the last sample, which has shown that
     /// the stall still lasts. Starts a trial of each voter that has none running.
-    fn search(&self, search: &mut Search, stage: Stage, budget: Duration) -> Option<u64> {
+    fn search(&self, search: &mut Search, mut trial: Trial) -> Option<u64> {
         // To replace a stalled thread, a successor needs no faster disk than this node's.
-        let budget = budget + self.backoff.sync_time() * if stage.is_thread() { 3 } else { 0 };
+        trial.budget += self.backoff.sync_time() * if trial.stage.is_thread() { 3 } else { 0 };
         let mut passed = BTreeSet::new();
         while let Some(Ok((voter, has_passed))) = search.running.try_join_next() {
             if has_passed {
@@ -136,9 +140,9 @@ impl<M: Machine> Monitor<M> {
         for voter in self.trials.other_voters().filter(|it| search.asked.insert(*it)) {
             let trials = self.trials.clone();
             search.running.spawn(async move {
-                let has_passed = trials.could_replace(voter, stage, budget).await;
+                let has_passed = trials.could_replace(voter, trial).await;
                 if !has_passed {
-                    sleep(budget).await;
+                    sleep(trial.budget).await;
                 }
                 (voter, has_passed)
             });
@@ -152,17 +156,13 @@ impl<M: Machine> Monitor<M> {
     }
 
     /// Stops reporting leadership at once. Returns the transfer, which may block on the disk.
-    fn resign(
-        &self,
-        term: u64,
-        to: u64,
-        stall: Option<Stage>,
-    ) -> impl Future<Output = ()> + use<M> {
+    fn resign(&self, term: u64, to: u64, reason: Reason) -> impl Future<Output = ()> + use<M> {
+        let stall = reason.stage();
         if let Some(stage) = stall {
             let cause = stage.name();
             tracing::warn!(term, to, cause, "this leader gives way: {}", stage.symptom());
-            self.progress().record_own_term(term, stage);
         }
+        self.progress().record_own_term(term, reason);
         self.leader_contact.resign(term);
         self.leader_contact.record_handover();
         let (trials, timeout) = (self.trials.clone(), self.timeout);
@@ -182,7 +182,7 @@ impl<M: Machine> Monitor<M> {
             let diagnoses = suspects.map(|voter| async move {
                 drop(trials.greet(voter).await);
                 if trials.members.progress.loses_large_packets(voter) {
-                    trials.members.progress.record_term(term, Stage::LargePackets);
+                    trials.members.progress.record_term(term, Reason::Stalled(Stage::LargePackets));
                 }
             });
             let diagnoses: Vec<_> = diagnoses.collect();

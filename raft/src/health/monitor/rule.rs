@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::network::Trial;
 use crate::progress::{PerStage, Stage, Stall};
 
 /// The most that one sample adds. A pause of the whole process is no stage's fault.
@@ -15,6 +16,13 @@ const BUSY_DIVISOR: u32 = 7;
 /// A successor must be this many times faster. One commit can wait for three syncs in a row.
 const SPEEDUP: u32 = 4;
 const BUDGET_MAX: Duration = Duration::from_secs(5);
+/// An idle event loop is nearly on time even if it is starved, so a trial gives it this many
+/// iterations, which stand for a leader's work. A healthy loop needs a few milliseconds for them.
+const TURNS: u32 = 64;
+/// A thread that has stalled for this long is hung, so even a starved one would be better.
+const HUNG_AFTER: Duration = Duration::from_secs(60);
+/// The followers have tried the public port for at least this long before they report it.
+const PORT_PROBE_TIME: Duration = Duration::from_millis(500);
 /// The time for which a node counts as degraded after it has given way.
 const PROBATION: Duration = Duration::from_secs(30);
 /// Resignations within this time lengthen the wait before the next, up to `DOUBLINGS_MAX` times.
@@ -76,7 +84,9 @@ impl Rule {
             // These may be waiting for the state's lock, which `apply` holds for a whole entry.
             let is_excused = is_applying && matches!(stage, Stage::Loop | Stage::Port);
             if position.is_none() || position != timer.position {
-                *timer = Timer { position, peak: timer.peak, ..Timer::default() };
+                let has_lost_port = stage == Stage::PublicPath && position.is_some();
+                let delay = if has_lost_port { PORT_PROBE_TIME } else { Duration::ZERO };
+                *timer = Timer { position, delay, peak: timer.peak, ..Timer::default() };
             } else if !is_excused {
                 timer.delay += elapsed;
                 timer.cpu += sample.cpu;
@@ -120,15 +130,16 @@ impl Rule {
         self.timers.map(|timer| timer.peak.0)
     }
 
-    /// Returns the stage for which a leader should give way, and the time within which a successor
-    /// must pass each stage. A fault that keeps returning probably follows the load, and no
-    /// election cures that, so from the third time on the leader waits longer.
-    pub(super) fn reason_to_give_way(&self) -> Option<(Stage, Duration)> {
+    /// Returns the trial of a successor, if a leader should give way. A fault that keeps returning
+    /// probably follows the load, and no election cures that, so from the third time on the leader
+    /// waits longer.
+    pub(super) fn reason_to_give_way(&self) -> Option<Trial> {
         self.stalls().find_map(|Stall { stage, duration, .. }| {
             let earlier = self.resignations.iter().filter(|(_, it)| *it == stage).count();
             let factor = 1 << earlier.saturating_sub(1).min(DOUBLINGS_MAX);
             let is_due = duration >= self.limit(stage).saturating_mul(factor);
-            is_due.then(|| (stage, BUDGET_MAX.min(duration / SPEEDUP)))
+            let turns = if stage.is_thread() && duration < HUNG_AFTER { TURNS } else { 0 };
+            is_due.then(|| Trial { stage, budget: BUDGET_MAX.min(duration / SPEEDUP), turns })
         })
     }
 
@@ -175,7 +186,7 @@ mod tests {
         rule.observe(&waiting(&[]));
         (0..1_000).find_map(|tick| {
             rule.observe(&sample(tick));
-            Some((tick, rule.reason_to_give_way()?.0))
+            Some((tick, rule.reason_to_give_way()?.stage))
         })
     }
 
@@ -185,6 +196,7 @@ mod tests {
             (&[][..], Duration::ZERO, None),
             (&[Stage::Quorum], TICK, Some((15, Stage::Quorum))),
             (&[Stage::Quorum, Stage::Log], Duration::ZERO, Some((15, Stage::Log))),
+            (&[Stage::PublicPath], TICK, Some((10, Stage::PublicPath))),
             (&[Stage::Loop], TICK / 20, Some((15, Stage::Loop))),
             (&[Stage::Loop], TICK / 2, Some((50, Stage::Loop))),
             (&[Stage::Port, Stage::Loop, Stage::Apply], Duration::ZERO, Some((15, Stage::Apply))),
@@ -198,6 +210,17 @@ mod tests {
     fn a_leader_that_always_has_work_and_makes_progress_stays() {
         let busy = |tick| Sample { positions: [Some(tick / 12); _], ..waiting(&[]) };
         assert_eq!(verdict(&mut rule(), busy), None);
+    }
+
+    #[test]
+    fn only_a_slow_thread_needs_a_successor_with_a_fast_loop() {
+        for (stage, ticks, expected) in
+            [(Stage::Loop, 16, TURNS), (Stage::Log, 16, 0), (Stage::Loop, 601, 0)]
+        {
+            let mut rule = rule();
+            (0..ticks).for_each(|_| rule.observe(&waiting(&[stage])));
+            assert_eq!(rule.reason_to_give_way().unwrap().turns, expected, "{stage:?}");
+        }
     }
 
     #[test]

@@ -55,8 +55,8 @@ impl Sampler {
                 trials.state.current_step().or(is_due.then_some(applied))
             }
             Stage::Loop | Stage::Port => progress.beats(stage),
-            // Commits show that clients still get through.
-            Stage::PublicPath => (is_leading && is_port_lost()).then_some(committed),
+            // A commit is no progress here, because its call may have come on an old connection.
+            Stage::PublicPath => (is_leading && is_port_lost()).then_some(0),
             Stage::LargePackets => {
                 (!is_quorum(voters, |peer| !progress.loses_large_packets(peer))).then_some(0)
             }

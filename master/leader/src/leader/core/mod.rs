@@ -215,6 +215,11 @@ impl Core {
     pub fn stalls(&self, now: Timestamp) -> Vec<(FrameworkId, Stall)> {
         [self.offers.stalls(now), self.refusals.stalls(now)].concat()
     }
+    /// Returns whether an agent has a session, and has yet to answer a ping in it.
+    #[must_use]
+    pub fn awaits_pong(&self, agent_id: &AgentId) -> bool {
+        self.sessions.awaits_pong(agent_id)
+    }
     /// Returns the frameworks' responses to inverse offers.
     #[must_use]
     pub fn inverse_offer_responses(&self) -> Vec<InverseOfferResponse> {
@@ -296,6 +301,9 @@ impl Core {
             Event::InboxDrained => self.inbox_drained(state),
             Event::LevelSupported { level } => self.raise_level(state, level),
             Event::MastersKnown { addresses } => self.sessions.set_masters(addresses),
+            Event::PingsRequested(ids) => {
+                ids.iter().filter_map(|id| self.sessions.ping_now(id)).collect()
+            }
             Event::Tick { .. } | Event::Sighted(_) | Event::LineageKnown { .. }
                 if self.active_term.is_none() =>
             {

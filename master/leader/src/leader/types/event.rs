@@ -283,6 +283,8 @@ pub enum Event {
         /// `host:port`, in the order of the masters' ids.
         addresses: Vec<String>,
     },
+    /// These agents' sessions are in doubt, and are to be tested outside the schedule of pings.
+    PingsRequested(Vec<AgentId>),
     /// An agent has met the masters of another incarnation.
     Sighted(Box<Sighting>),
     /// The leader's latest knowledge of members with another lineage.
@@ -344,6 +346,9 @@ pub struct SessionView {
     /// The agent's Unix time minus the cluster time, at its heartbeats.
     #[serde(skip)]
     pub clock_offset_ms: Option<i64>,
+    /// The roots of the disks whose last CREATE has failed, each with the cluster time of that.
+    #[serde(skip)]
+    pub failed_creates: Vec<(Option<String>, Timestamp)>,
     /// Cluster time at which the session became live.
     pub connected_at: Timestamp,
     /// The agent's source address.

@@ -76,11 +76,6 @@ impl Handle {
         self.node().check_member_change(change).await
     }
 
-    /// Checks that all other voters could elect a leader now.
-    pub async fn check_voters(&self) -> Result<(), MembershipError> {
-        self.node().check_voters().await
-    }
-
     /// Refuses to replace or move the only voter. It would have to hand over leadership first, and
     /// that failure counts as transient, so the change would block all later ones forever.
     fn check_successor(&self, change: &MemberChange) -> Result<(), MembershipError> {

@@ -33,6 +33,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::Config;
+use super::Mutation;
 use super::core::RETRY_AFTER;
 use super::core::counters::Counts;
 use super::core::handlers::explain::AGENTS_PER_EXPLAIN_MAX;
@@ -42,6 +43,7 @@ use super::runtime::agent_reader::AgentStream;
 use super::runtime::backlog::Call;
 use super::runtime::event_loop::{Leader, Shared, Task};
 use super::runtime::inbox::{Inbox, NewSession};
+use super::runtime::space;
 use super::types::event::SessionId;
 use super::types::request::{ProposeFailure, Request, RequestError, WaitError};
 use super::types::scheduler::{
@@ -161,7 +163,7 @@ impl Handle {
     }
 
     /// Reads a list for a report, which must not hang with the loop. It is empty without an answer.
-    async fn list<T>(&self, message: fn(oneshot::Sender<Vec<T>>) -> Inbox) -> Vec<T> {
+    async fn list<T>(&self, message: impl FnOnce(oneshot::Sender<Vec<T>>) -> Inbox) -> Vec<T> {
         tokio::select! {
             biased;
             answer = self.send_to_leader(message) => answer.unwrap_or_default(),
@@ -206,6 +208,11 @@ impl Handle {
     /// Returns the signs that frameworks are stuck. A follower has none.
     pub async fn stalls(&self) -> Vec<(FrameworkId, Stall)> {
         self.list(Inbox::Stalls).await
+    }
+
+    /// Pings agents over their sessions. Returns those that have yet to answer an earlier ping.
+    pub async fn ping_agents(&self, ids: Vec<AgentId>) -> Vec<AgentId> {
+        self.list(|reply| Inbox::Ping(ids, reply)).await
     }
 
     /// Returns the frameworks' responses to inverse offers. A follower has none.
@@ -260,11 +267,21 @@ impl Handle {
         tokio::time::timeout(timeout, settled).await.unwrap_or(Err(WaitError::Timeout))
     }
 
-    /// Returns whether the disk of every master that could lead is full. Only calls that free space
-    /// should be proposed then.
+    /// Returns whether this leader refuses the calls that add data, because the voters with free
+    /// space are no majority.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.shared.node.is_out_of_space()
+    }
+
+    /// Predicts the proposer's check of the disks, for a call that is only tried.
+    ///
+    /// # Errors
+    /// `DiskFull` if the call would be refused now.
+    pub fn preview_space(&self, call: impl FnOnce() -> Mutation) -> Result<(), ProposeFailure> {
+        let adds_data = |call| self.shared.node.read(|it| space::mutation(it.state(), &call));
+        let is_refused = self.is_disk_full() && adds_data(call());
+        if is_refused { Err(ProposeFailure::DiskFull) } else { Ok(()) }
     }
 
     /// Returns the status of the Raft node.

@@ -134,6 +134,7 @@ impl Leader {
         let leader = Self {
             core: Core::new(settings(&config)),
             proposer: Proposer::new(
+                node.clone(),
                 identity.id,
                 identity.advertise.clone(),
                 clock.clone(),
@@ -212,6 +213,7 @@ impl Leader {
                 Some(message) = self.agents_inbox.recv() => self.receive(message, &mut events),
                 _ = ticks.tick() => self.on_tick(&mut events),
                 () = sleep_until(self.outboxes.flush_time()) => {}
+                () = self.pulse.wanted() => {}
                 // A new leader rebuilds the next slice of its allocator as soon as it is idle.
                 () = tokio::task::yield_now(), if self.core.is_rebuilding() => {}
             }

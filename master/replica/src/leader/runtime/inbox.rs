@@ -6,7 +6,7 @@ use agent_protocol::rivals::Sighting;
 use futures::channel::mpsc::Sender;
 use raft::AppliedBatch;
 use resources::operation::Operation;
-use resources::types::id::{FrameworkId, OfferId, OperationId, Principal, StreamId, Term};
+use resources::types::id::{AgentId, FrameworkId, OfferId, OperationId, Principal, StreamId, Term};
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 
@@ -34,6 +34,7 @@ pub(crate) enum Inbox {
     AllOffers(oneshot::Sender<Vec<Offer>>),
     InverseOfferResponses(oneshot::Sender<Vec<InverseOfferResponse>>),
     Stalls(oneshot::Sender<Vec<(FrameworkId, Stall)>>),
+    Ping(Vec<AgentId>, oneshot::Sender<Vec<AgentId>>),
     OpenSession(Box<NewSession>),
     AgentMessage(SessionId, Box<AgentMessage>),
     SessionEnded(SessionId),
@@ -86,6 +87,11 @@ impl Leader {
             }
             Inbox::AllOffers(reply) => drop(reply.send(self.core.outstanding_offers())),
             Inbox::Stalls(reply) => drop(reply.send(self.core.stalls(self.proposer.now()))),
+            Inbox::Ping(ids, reply) => {
+                let silent = ids.iter().filter(|id| self.core.awaits_pong(id));
+                drop(reply.send(silent.cloned().collect()));
+                events.push(Event::PingsRequested(ids));
+            }
             Inbox::OpenSession(session) => {
                 let NewSession { session_id, principal, address, sender, stream } = *session;
                 self.outboxes.open(session_id, sender, self.agent_reader.open(session_id, stream));

@@ -61,6 +61,17 @@ impl Sessions {
         actions
     }
 
+    /// Pings an agent outside the schedule, unless a ping is outstanding. It counts as no miss.
+    pub(crate) fn ping_now(&mut self, agent_id: &AgentId) -> Option<Action> {
+        let id = *self.live.get(agent_id).filter(|_| !self.awaits_pong(agent_id))?;
+        Some(self.by_id.get_mut(&id)?.live.as_mut()?.ping(id, MasterMessage::Ping))
+    }
+
+    pub(crate) fn awaits_pong(&self, agent_id: &AgentId) -> bool {
+        let live = self.live.get(agent_id).and_then(|id| self.by_id.get(id)?.live.as_ref());
+        live.is_some_and(|it| it.pongs_received < it.pings_sent)
+    }
+
     /// Publishes the last contact with an agent whose session has ended, or that it is back.
     pub(crate) fn set_last_contact(&mut self, agent_id: &AgentId, at: Option<Timestamp>) {
         self.views.contacts.unanswered.remove(agent_id);
@@ -143,6 +154,7 @@ pub(super) mod tests {
                 transfers: Vec::new(),
                 backups: Vec::new(),
                 clock_offset_ms: None,
+                failed_creates: Vec::new(),
                 connected_at: now,
                 address,
             },
@@ -156,6 +168,21 @@ pub(super) mod tests {
             id.0
         };
         actions.iter().map(id).collect()
+    }
+
+    #[test]
+    fn a_session_in_doubt_has_one_ping_outstanding() {
+        let mut sessions =
+            Sessions::new(Pings { interval: Duration::from_secs(15), missed_max: 5 });
+        let agent = &AgentId::parse("S1".to_owned()).unwrap();
+        assert!(sessions.ping_now(agent).is_none() && !sessions.awaits_pong(agent));
+        live(&mut sessions, 1, at(0));
+        for _ in 0..2 {
+            assert!(!sessions.awaits_pong(agent));
+            assert_eq!(pinged(sessions.ping_now(agent).as_slice()), [1]);
+            assert!(sessions.ping_now(agent).is_none() && sessions.awaits_pong(agent));
+            sessions.on_message(&State::default(), SessionId(1), AgentMessage::Pong);
+        }
     }
 
     #[test]
