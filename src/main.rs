@@ -190,6 +190,7 @@ fn run_agent(argv: &[String], prepared: Prepared) -> Result<(), Failure> {
 
 /// Runs a server to its end. Dropping the runtime would wait for every call on a hung mount.
 fn serve<T>(runtime: Runtime, server: impl Future<Output = T>) -> T {
+    runtime.spawn(signals::log_hangups());
     let result = runtime.block_on(server);
     runtime.shutdown_timeout(BLOCKING_JOBS_WAIT);
     result
@@ -202,6 +203,7 @@ fn start(
     prepare: impl FnOnce() -> Result<Prepared, Failure>,
     run: fn(&[String], Prepared) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    signals::survive_hangups().map_err(|error| Failure::Refused(format!("signals: {error}")))?;
     let only_prints = argv.iter().any(|it| ["--help", "-h", "--version"].contains(&it.as_str()));
     let prepared = if only_prints { Prepared::default() } else { prepare()? };
     let attempt = prepared.start.clone().unwrap_or_default();

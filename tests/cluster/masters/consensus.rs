@@ -68,6 +68,26 @@ async fn truncated_journal_stops_the_master_until_it_is_recovered() {
 }
 
 #[tokio::test]
+async fn hangup_ends_no_master_or_agent() {
+    let dev = DevCluster::start(1, 1);
+    for member in [FIRST_MASTER, Member::Agent(0)] {
+        dev.cluster.signal(member, Signal::HUP).unwrap();
+        let is_logged = async || {
+            let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
+            if log.contains("ignoring SIGHUP") { Ok(()) } else { Err(log) }
+        };
+        wait::until("the line about SIGHUP", DEADLINE, is_logged).await.unwrap();
+        // Children inherit an ignored signal, but not a handler. SIGHUP has the lowest bit.
+        let status = fs::read_to_string(format!("/proc/{}/status", dev.cluster.pid(member)));
+        let status = status.unwrap();
+        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
+        assert_eq!(u64::from_str_radix(ignored.trim(), 16).unwrap() & 1, 0);
+    }
+    let outcome = dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]).await;
+    assert_eq!(outcome, Outcome::Accepted);
+}
+
+#[tokio::test]
 async fn removed_master_logs_its_removal_and_exits() {
     let mut dev = DevCluster::start(3, 0);
     let index = (dev.leader().await + 1) % 3;
