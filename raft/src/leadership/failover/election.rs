@@ -53,7 +53,7 @@ impl<M: Machine> Failover<M> {
             }
             // Ask the core directly. Its metrics lag while it writes a vote, and campaigning just
             // after granting a vote would depose the new leader.
-            let Some(vote) = self.read_core(|state| *state.vote_ref()).await else { return };
+            let Ok(vote) = self.raft.with_raft_state(|it| *it.vote_ref()).await else { return };
             if is_newer_leader(&vote, current) || self.connections.is_connected(current.leader) {
                 return;
             }

@@ -25,7 +25,6 @@ use openraft::RaftState;
 use openraft::raft::TransferLeaderRequest;
 use openraft::vote::RaftLeaderId;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
 use crate::adapter::types::{Raft, Types, Vote};
 use crate::health::disk_reserve::DiskReserve;
@@ -133,7 +132,7 @@ impl<M: Machine> Failover<M> {
 
     /// Returns the leader that this node follows, if it has received a message from it.
     async fn current_leader(&self) -> Option<CurrentLeader> {
-        let vote = self.read_core(|state: &RaftState<Types<M>>| *state.vote_ref()).await?;
+        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
         let node = *vote.leader_id().node_id();
         let address = self.dialer.address_of(node)?;
         if !vote.is_committed() || node == self.id {
@@ -172,20 +171,7 @@ impl<M: Machine> Failover<M> {
     async fn voters(&self) -> BTreeSet<u64> {
         let read =
             |state: &RaftState<Types<M>>| state.membership_state.committed().voter_ids().collect();
-        self.read_core(read).await.unwrap_or_default()
-    }
-
-    /// Reads the core's internal state, which is ahead of its published metrics. Returns `None`
-    /// once the core has stopped. Unlike openraft's `with_raft_state`, this can be cancelled
-    /// silently, as happens when a candidate disconnects or the node stops.
-    async fn read_core<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&RaftState<Types<M>>) -> T + Send + 'static,
-    ) -> Option<T> {
-        let (sender, receiver) = oneshot::channel();
-        let request = move |state: &RaftState<Types<M>>| drop(sender.send(read(state)));
-        self.raft.external_request(request).await.ok()?;
-        receiver.await.ok()
+        self.raft.with_raft_state(read).await.unwrap_or_default()
     }
 }
 

@@ -98,7 +98,7 @@ impl<M: Machine> Failover<M> {
             last_log: state.log_ids.last().copied(),
             configs: state.membership_state.effective().get_joint_config().clone(),
         };
-        let state = self.read_core(read).await?;
+        let state = self.raft.with_raft_state(read).await.ok()?;
         (state.vote.is_committed() && contact.matches(&state.vote)).then_some(state)
     }
 
