@@ -185,7 +185,12 @@ pub(crate) fn abort_on_panic() {
         let (thread, trace) = (std::thread::current(), Backtrace::capture());
         let has_trace = trace.status() == BacktraceStatus::Captured;
         let trace = if has_trace { trace.to_string() } else { String::new() };
-        finish(&format!("thread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>")));
+        let file = master::file_in_use().map(|path| {
+            let path = path.display();
+            format!("{path} was in use, and may be corrupt; the next start verifies it\n")
+        });
+        let (name, file) = (thread.name().unwrap_or("<unnamed>"), file.unwrap_or_default());
+        finish(&format!("thread '{name}' {panic}\n{trace}{file}"));
         std::process::abort();
     }));
 }

@@ -57,6 +57,7 @@ use self::process::join;
 use crate::api::{App, Runtimes, Server, dns};
 use crate::config::Address;
 pub use crate::config::{Config, ConfigError, Flags};
+pub use crate::fitness::AskAgent;
 use crate::leader::Handle;
 use crate::machine::Replica;
 pub use crate::metrics::process::DROPPED_LOG_LINES;

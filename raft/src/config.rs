@@ -78,8 +78,6 @@ impl NodeConfig {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.limits.snapshot_entries),
             max_in_snapshot_log_to_keep: self.limits.kept_entries,
             purge_batch_size: self.limits.kept_entries.clamp(1, 512),
-            // A follower this far behind gets the snapshot even if the log still has its entries.
-            replication_lag_threshold: self.limits.snapshot_entries.saturating_mul(2),
             max_payload_entries: 512,
             install_snapshot_timeout: millis(self.limits.snapshot_transfer),
             ..Config::default()
@@ -107,6 +105,8 @@ pub struct Limits {
     pub kept_entries: u64,
     /// Minimum interval between two comparisons of the members' state digests.
     pub divergence_check_interval: Duration,
+    /// Interval at which the snapshot and the applied entries are read to find damage.
+    pub scrub_interval: Duration,
     /// Timeout of a snapshot transfer.
     pub snapshot_transfer: Duration,
     /// Maximum size of an encoded batch. Larger proposals are rejected.
@@ -141,6 +141,7 @@ impl Default for Limits {
             snapshot_log_bytes: 16 << 20,
             kept_entries: 10_000,
             divergence_check_interval: Duration::from_secs(10),
+            scrub_interval: Duration::from_secs(600),
             snapshot_transfer: Duration::from_secs(600),
             batch_bytes: 8 << 20,
             append_bytes: 1 << 20,

@@ -137,6 +137,19 @@ pub struct Wiped {
     pub reported_by: MasterId,
 }
 
+/// Damage that a running node has found in one of its files.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("{} is corrupt: {reason}", path.display())]
+#[non_exhaustive]
+pub struct Damage {
+    /// The file.
+    pub path: PathBuf,
+    /// Description of the problem.
+    pub reason: String,
+    /// Whether the damaged data has been replaced or purged since.
+    pub is_repaired: bool,
+}
+
 /// Failure of a proposal, a linearizable read or a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ProposeError {
@@ -169,6 +182,9 @@ pub enum ProposeError {
         /// support.
         has: u32,
     },
+    /// A snapshot cannot be stored until the disk has space again.
+    #[error("the disk of this master is full")]
+    DiskFull,
     /// The entry may or may not be committed, now or later.
     #[error("the outcome is not known")]
     Unknown,
@@ -182,6 +198,7 @@ impl ProposeError {
             Self::NotLeader { .. }
             | Self::NoQuorum
             | Self::Stopped
+            | Self::DiskFull
             | Self::TooLarge { .. }
             | Self::TooNew { .. } => true,
             Self::Unknown => false,
@@ -192,7 +209,7 @@ impl ProposeError {
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::NotLeader { .. } | Self::NoQuorum | Self::Stopped => true,
+            Self::NotLeader { .. } | Self::NoQuorum | Self::Stopped | Self::DiskFull => true,
             Self::TooLarge { .. } | Self::TooNew { .. } | Self::Unknown => false,
         }
     }
@@ -224,6 +241,9 @@ pub enum FatalError {
     /// The snapshot could not be written or read back.
     #[error("the snapshot cannot be stored")]
     Snapshot(#[source] io::Error),
+    /// A file has damage that this node cannot repair.
+    #[error(transparent)]
+    Damaged(Damage),
     /// A committed entry cannot be decoded or applied.
     #[error("entry {index} cannot be applied: {reason}")]
     Apply {

@@ -34,6 +34,8 @@ pub(crate) const ENTRY_VERSION: u32 = 1;
 pub(crate) enum DecodeError {
     #[error("invalid encoding: {0}")]
     Encoding(String),
+    #[error("a row does not match its checksum")]
+    Checksum,
     #[error("field '{0}' is missing")]
     Missing(&'static str),
     #[error("it needs version ≥ {found}, and this program supports {known}")]
@@ -174,6 +176,7 @@ pub(crate) fn encode_entry<M: Machine>(entry: &Entry<M>) -> Vec<u8> {
     entry_to_wire::<M>(entry).encode_to_vec()
 }
 
+#[cfg(test)]
 pub(crate) fn decode_entry<M: Machine>(bytes: &[u8]) -> Result<Entry<M>, DecodeError> {
     entry_from_wire::<M>(wire::Entry::decode(bytes)?)
 }

@@ -30,6 +30,7 @@ use crate::leadership::{LeaderContact, Leadership, LeadershipWatcher};
 use crate::lifecycle::background::Maintenance;
 use crate::lifecycle::bootstrap;
 use crate::lifecycle::bootstrap::{Files, LoadedState, StartMode};
+use crate::lifecycle::scrub::Scrubber;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
@@ -96,13 +97,25 @@ impl<M: Machine> Node<M> {
         removal::check(environment.disk.as_ref(), &config.work_dir)?;
         let disk_reserve =
             Arc::new(DiskReserve::new(environment.disk.clone(), config.work_dir.clone()));
-        disk_reserve.check();
+        let environment = Environment { disk: disk_reserve.disk.clone(), ..environment };
         let (log, loaded) = files.open::<M>(&environment, &config).await?;
+        disk_reserve.remove_former_file();
+        disk_reserve.check();
+        // The start itself may have to wait for space.
+        let waits = disk_reserve.disk.closing.clone().drop_guard();
+        let retries = disk_reserve.clone().watch(environment.executor.clone());
         let started = async {
             Self::start_loaded(log.clone(), loaded?, disk_reserve, mode, config, &environment).await
         };
-        let started = started.await;
-        if started.is_err() {
+        let started = tokio::select! {
+            biased;
+            started = Box::pin(started) => started,
+            () = retries => unreachable!("the checks never end"),
+        };
+        if started.is_ok() {
+            waits.disarm();
+        } else {
+            drop(waits);
             // Release the file lock before returning. The startup error matters more than one from
             // closing.
             drop(log.close().await);
@@ -202,7 +215,7 @@ impl<M: Machine> Node<M> {
 
     /// Spawns the background tasks and builds the node.
     fn run(config: NodeConfig, environment: &Environment, mut parts: Parts<M>) -> Self {
-        let closing = CancellationToken::new();
+        let closing = parts.disk_reserve.disk.closing.clone();
         let timeout = config.election_timeout_max();
         let (publisher, leadership) = watch::channel(Leadership::Unknown { term: Term(0) });
         let (barrier, serving_reads) =
@@ -219,6 +232,7 @@ impl<M: Machine> Node<M> {
         let monitor = parts.monitor(&config, environment, &shared, &leadership);
         let maintenance = parts.maintenance(&config, environment, closing.clone());
         let quorum_loss = parts.quorum_loss(&config);
+        let scrubber = parts.scrubber(&config, environment);
         let Parts { trials, raft, log, snapshots, state, handshake, members, .. } = parts;
         let Parts { digests, disk_reserve, download, audit_log, dialer, .. } = parts;
         let membership_lock = shared.membership_lock.clone();
@@ -244,6 +258,7 @@ impl<M: Machine> Node<M> {
             supervisor.spawn_endless("audit log", audit_log.clone().run()),
             supervisor.spawn_endless("divergence check", checker.run()),
             supervisor.spawn_endless("repair", repair.run()),
+            supervisor.spawn_endless("scrub", scrubber.run()),
         ];
         let Shared { leader_contact, counts, membership_lock, mailbox } = shared;
         Self::from_inner(Inner {
@@ -265,6 +280,7 @@ impl<M: Machine> Node<M> {
             trials,
             digests,
             disk_reserve,
+            space_asked: Mutex::default(),
             audit_log,
             download,
             leader_contact,
@@ -372,6 +388,18 @@ impl<M: Machine> Parts<M> {
             limits: config.limits.clone(),
             fatal: environment.fatal.clone(),
             closing,
+        }
+    }
+
+    fn scrubber(&self, config: &NodeConfig, environment: &Environment) -> Scrubber<M> {
+        Scrubber {
+            raft: self.raft.clone(),
+            log: self.log.clone(),
+            snapshots: self.snapshots.clone(),
+            state: self.state.clone(),
+            executor: environment.executor.clone(),
+            interval: config.limits.scrub_interval,
+            heartbeat: config.heartbeat,
         }
     }
 

@@ -21,7 +21,7 @@ use crate::log::database::{corrupt, open_file};
 use crate::log::rows::IDENTITY_VERSION;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
-use crate::snapshot::store::SnapshotStore;
+use crate::snapshot::store::{REPAIR_EXTENSION, SnapshotStore};
 
 /// Paths of the log and snapshot databases in a work directory.
 pub(crate) struct Files {
@@ -76,6 +76,10 @@ impl Files {
         }
         // Leave the snapshot alone if another process has locked the log.
         drop(open_file(environment.disk.as_ref(), &self.log)?);
+        let interrupted_repair = self.snapshot.with_extension(REPAIR_EXTENSION);
+        if environment.disk.has_content(&interrupted_repair).map_err(io)? {
+            environment.disk.remove(&interrupted_repair).map_err(io)?;
+        }
         let (loaded, log) = join(environment.executor.run(load), async { open_log() }).await;
         Ok((log?, loaded.unwrap_or_else(|error| Err(io(error)))))
     }

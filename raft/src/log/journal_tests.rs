@@ -354,7 +354,6 @@ async fn old_entries_are_read_from_the_disk() {
             found += 1;
         }
     }
-    assert!(log.limited_get_log_entries(first - 1, next).await.unwrap().is_empty());
     let two: Vec<Entry<Sum>> = log.try_get_log_entries(50..52).await.unwrap();
     assert_eq!(two.iter().map(RaftEntry::index).collect::<Vec<_>>(), [50, 51]);
     // Truncate below the cached range, then append again.

@@ -3,7 +3,8 @@
 //! An append goes into an in-memory cache and onto the writer's queue. The writer commits all
 //! queued changes to the journal as one group, with one write and one fsync, and then acknowledges
 //! them. The flusher copies them to the database in the background. At startup, the journal's tail
-//! is replayed into the database. Any write error is fatal.
+//! is replayed into the database. A full disk delays the flusher's writes, and later the writer's.
+//! Any other write error is fatal.
 //!
 //! - `store/`: openraft's log storage interface and the cache
 //! - `writer.rs`: group commit
@@ -12,8 +13,10 @@
 //! - `flusher.rs`: copies journal records to the database
 //! - `rows.rs`: the database's tables
 //! - `files.rs`: opens the database and the journal together
+//! - `damage.rs`: records the damage that is found later, also for snapshots
 //! - `database.rs`: opens and verifies a redb file, also for snapshots
 
+pub(crate) mod damage;
 pub(crate) mod database;
 mod files;
 mod flusher;

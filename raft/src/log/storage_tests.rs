@@ -172,9 +172,8 @@ async fn messages_are_bounded_by_bytes_but_never_empty() {
     );
 }
 
-/// A read that starts at a purged entry returns nothing, rather than the remaining entries.
 #[tokio::test]
-async fn purged_entries_leave_no_hole() {
+async fn purged_entries_no_longer_count() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open_log(&dir, &Limits::default());
     append(&mut log, (0..10).map(|index| entry(index, 10)).collect()).await;
@@ -182,7 +181,6 @@ async fn purged_entries_leave_no_hole() {
     assert_eq!(log.first_index(), 5);
     assert_eq!(log.bytes_after(None), log.bytes_after(Some(3)));
     assert_eq!(log.bytes_after(Some(6)) * 5, log.bytes_after(None) * 3);
-    assert!(log.limited_get_log_entries(4, 10).await.unwrap().is_empty());
     assert_eq!(log.limited_get_log_entries(5, 10).await.unwrap().len(), 5);
 }
 

@@ -1,8 +1,7 @@
 //! Implements openraft's network interface for calls to peers.
 //!
 //! Each peer has three connections, so that neither entries nor snapshots delay a heartbeat or a
-//! vote. Every transport failure is reported as `Unreachable`, because only that makes openraft
-//! back off.
+//! vote. Every transport failure is reported as `Unreachable`, so that openraft backs off at once.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -358,20 +357,22 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
                 let result = with_timeout::<M, _>(option.hard_ttl(), sending).await??;
                 return Ok(Box::pin(stream::iter([Ok(result)])) as AppendResults<'s, M>);
             }
-            // End the stream if its entries are purged. openraft then switches to the snapshot.
+            // openraft postpones a purge while a stream needs the entries. A stream that needs a
+            // damaged one therefore fails, and the follower gets a snapshot after the purge.
             let log = self.shared.log.clone();
-            let is_available = move |request: &AppendEntriesRequest<Types<M>>| {
-                request.prev_log_id.map_or(0, |id| id.index + 1) >= log.first_index()
+            let is_intact = move |request: &AppendEntriesRequest<Types<M>>| {
+                !request.entries.is_empty()
+                    || log.damaged_index() <= request.prev_log_id.map(|id| id.index)
             };
-            if !is_available(&first) {
-                return Err(unreachable(&io::Error::other("the entries are purged")));
+            if !is_intact(&first) {
+                return Err(unreachable(&io::Error::other("an entry is damaged")));
             }
             let (check_ack, silence) = (self.ack_checker(term), self.shared.silence.clone());
             let mut client = self.client(self.lane)?;
             let requests = stream::once(std::future::ready(first))
                 .chain(commits::merge_commits::<M, _>(input))
                 .take_while(move |next| {
-                    std::future::ready(is_available(next) && !silence.covers(term))
+                    std::future::ready(is_intact(next) && !silence.covers(term))
                 })
                 .map(|request| codec::append_to_wire::<M>(&request));
             let request = self.request(requests);

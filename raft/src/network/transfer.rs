@@ -42,7 +42,8 @@ pub(super) fn parts(
         }
         let read = handle.read_in_background(move |handle| read_part(handle, number)).await;
         let part = read.inspect_err(|error| {
-            tracing::warn!(%error, number, "cannot read a chunk; snapshot transfer aborted");
+            // The store logs damage, and a replaced snapshot is no fault.
+            tracing::debug!(%error, number, "cannot read a chunk; snapshot transfer aborted");
         });
         Some((part.ok()?, (number + 1, lease, handle)))
     });

@@ -100,7 +100,7 @@ fn replay_journal(copy: &Database, path: &Path) -> Result<(), StartError> {
 
 fn read<C: DeserializeOwned>(key: u64, row: &[u8]) -> Result<LogEntry<C>, DecodeError> {
     use wire::entry::Payload;
-    let from = wire::Entry::decode(row)?;
+    let from = rows::decode::<wire::Entry>(row)?;
     codec::check_version(from.version, codec::ENTRY_VERSION)?;
     let id = from.id.ok_or(DecodeError::Missing("id"))?;
     if id.index != key {

@@ -170,8 +170,11 @@ impl SnapshotDownload {
         let current = open.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let mut bytes = Vec::new();
         put(&mut bytes, &chunk.encode_to_vec());
-        current.verify(chunk).map_err(invalid)?;
+        // The verifier advances only with the file, so that a transfer resumes after a full disk.
+        let mut verifier = current.verifier.clone();
+        verifier.add(chunk.number, &chunk.data, &chunk.checksum).map_err(invalid)?;
         current.file.write(current.end, &bytes)?;
+        current.verifier = verifier;
         current.record_chunk(bytes.len());
         self.received.fetch_add(1, Ordering::Relaxed);
         if current.unsynced >= SYNC_BYTES {
@@ -209,12 +212,12 @@ impl SnapshotDownload {
         let (at, length) = *position.ok_or(io::ErrorKind::NotFound)?;
         let mut part = vec![0; length];
         current.file.read(at, &mut part)?;
-        let chunk = wire::SnapshotChunk::decode(part.as_slice()).map_err(invalid)?;
-        if crate::hash::checksum(&chunk.data).as_slice() == &chunk.checksum[..] {
-            Ok(chunk.data)
-        } else {
-            Err(invalid(ChunkError::Checksum(number)))
-        }
+        let chunk = wire::SnapshotChunk::decode(part.as_slice()).ok();
+        let chunk = chunk.filter(|it| crate::hash::checksum(&it.data) == it.checksum[..]);
+        chunk.map(|it| it.data).ok_or_else(|| {
+            let (path, error) = (self.path.display(), ChunkError::Checksum(number));
+            io::Error::new(io::ErrorKind::InvalidData, format!("{path} is corrupt: {error}"))
+        })
     }
 
     /// Deletes the download.

@@ -4,10 +4,13 @@
 //! Table `snapshot_head` holds one `holdfast.raft.SnapshotHead` under the key `head`. Table
 //! `snapshot_chunks` maps a chunk's number (u64, from 0) to its SHA-256 (32 bytes) followed by its
 //! data.
+//!
+//! Once damage was found, the next snapshot goes to a new file that replaces this one, because a
+//! transaction would rely on the damaged pages.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,18 +20,19 @@ use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use proto::holdfast::raft as wire;
 use redb::{
-    AccessGuard, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable as _,
-    TableDefinition, TableError,
+    AccessGuard, Database, Durability, ReadOnlyTable, ReadTransaction, ReadableDatabase,
+    ReadableTable as _, TableDefinition, TableError,
 };
 use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::adapter::codec;
 use crate::adapter::codec::DecodeError;
-use crate::adapter::env::{Environment, Executor};
+use crate::adapter::env::{Disk, Environment, Executor};
 use crate::adapter::types::{LogId, Membership, SnapshotMeta, StoredMembership};
 use crate::error::StartError;
 use crate::hash::{CHECKSUM_BYTES, Checksum, Sha256, checksum};
+use crate::log::damage::DamageRecord;
 use crate::log::database;
 use crate::log::database::{corrupt, invalid_data, io_error};
 use crate::machine::{Chunk, Section};
@@ -38,6 +42,8 @@ const HEAD: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("snapshot_he
 const CHUNKS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("snapshot_chunks");
 const HEAD_KEY: &str = "head";
 const HEAD_VERSION: u32 = 1;
+/// The extension of the file that will replace a damaged one.
+pub(crate) const REPAIR_EXTENSION: &str = "repair";
 /// How long a snapshot is retained so that an interrupted transfer can resume.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -174,7 +180,8 @@ pub(crate) enum SnapshotSource {
 
 /// The database that holds the newest snapshot.
 pub(crate) struct SnapshotStore {
-    path: PathBuf,
+    pub(crate) damage: DamageRecord,
+    disk: Arc<dyn Disk>,
     executor: Arc<dyn Executor>,
     /// `None` once closed.
     database: RwLock<Option<Database>>,
@@ -215,12 +222,14 @@ impl SnapshotStore {
     /// Opens the database and reads the snapshot's header.
     pub(crate) fn open(environment: &Environment, path: &Path) -> Result<Self, StartError> {
         let database = database::open(environment.disk.as_ref(), path)?;
-        let head = stored_head(&database).map_err(|error| match error.kind() {
+        let head = database.begin_read().map_err(io_error).and_then(|it| stored_head(&it));
+        let head = head.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => corrupt(path, error),
             _ => StartError::Io { path: path.to_owned(), source: error },
         })?;
         Ok(Self {
-            path: path.to_owned(),
+            damage: DamageRecord::new(path, environment.fatal.clone()),
+            disk: environment.disk.clone(),
             executor: environment.executor.clone(),
             database: RwLock::new(Some(database)),
             head: RwLock::new(head),
@@ -252,7 +261,7 @@ impl SnapshotStore {
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.path
+        self.damage.path()
     }
 
     pub(crate) fn head(&self) -> Option<SnapshotHeader> {
@@ -277,7 +286,7 @@ impl SnapshotStore {
 
     /// Stores a snapshot of the local state if it is newer than the stored one, and returns the
     /// header that is stored afterwards. The leader's snapshot may have arrived during the build,
-    /// and the log may be purged up to it.
+    /// and the log may be purged up to it. A damaged snapshot is also replaced at its own position.
     pub(crate) fn advance<'a>(
         &self,
         position: AppliedPosition,
@@ -285,7 +294,10 @@ impl SnapshotStore {
         stored: &mut StoredSections,
     ) -> io::Result<SnapshotHeader> {
         let _writing = self.writing.lock();
-        let kept = self.head().filter(|head| head.position.last >= position.last);
+        let kept = self.head().filter(|head| {
+            let last = head.position.last;
+            last > position.last || (last == position.last && !self.damage.is_pending())
+        });
         kept.map_or_else(|| self.write(position, sections, stored), Ok)
     }
 
@@ -311,16 +323,63 @@ impl SnapshotStore {
         self.write(position, std::iter::once(Section::of(chunks)), &mut StoredSections::new())
     }
 
-    /// Writes a snapshot. The sections in `stored` are copied from the previous one with their
-    /// checksums, and so are neither encoded nor hashed.
     fn write<'a>(
         &self,
         position: AppliedPosition,
         sections: impl Iterator<Item = Section<'a>>,
         stored: &mut StoredSections,
     ) -> io::Result<SnapshotHeader> {
-        let guard = self.database.read();
-        let database = guard.as_ref().ok_or_else(closed)?;
+        let written = self.damage.guard(|| {
+            let write = |database: &Database| self.write_to(database, position, sections, stored);
+            if self.damage.is_pending() {
+                self.write_new_file(write)
+            } else {
+                write(self.database.read().as_ref().ok_or_else(closed)?)
+            }
+        });
+        let head = written.map_err(|error| self.damage.named(&error))?;
+        *self.head.write() = Some(head.clone());
+        Ok(head)
+    }
+
+    /// Replaces the file by a new one. The old one remains until the new one is durable.
+    fn write_new_file(
+        &self,
+        write: impl FnOnce(&Database) -> io::Result<SnapshotHeader>,
+    ) -> io::Result<SnapshotHeader> {
+        let (disk, unfinished) = (self.disk.as_ref(), self.path().with_extension(REPAIR_EXTENSION));
+        let open = |path: &Path| match database::open(disk, path) {
+            Err(StartError::Io { source, .. }) => Err(source),
+            opened => opened.map_err(io::Error::other),
+        };
+        // `close` waits for this lock, so the directory is not written after it has returned.
+        let mut current = self.database.write();
+        current.as_ref().ok_or_else(closed)?;
+        if disk.has_content(&unfinished)? {
+            disk.remove(&unfinished)?;
+        }
+        let written = open(&unfinished).and_then(|new| {
+            let head = write(&new)?;
+            new.close().map(|()| head).map_err(io_error)
+        });
+        // The rest of a failed attempt would keep the disk full.
+        let head = written.inspect_err(|_| drop(disk.remove(&unfinished)))?;
+        drop(current.take());
+        disk.rename(&unfinished, self.path())?;
+        *current = Some(open(self.path())?);
+        self.damage.mark_repaired();
+        Ok(head)
+    }
+
+    /// Writes a snapshot. The sections in `stored` are copied from the previous one with their
+    /// checksums, and so are neither encoded nor hashed.
+    fn write_to<'a>(
+        &self,
+        database: &Database,
+        position: AppliedPosition,
+        sections: impl Iterator<Item = Section<'a>>,
+        stored: &mut StoredSections,
+    ) -> io::Result<SnapshotHeader> {
         let mut transaction = database.begin_write().map_err(io_error)?;
         transaction.set_durability(Durability::Immediate).map_err(io_error)?;
         let mut verifier = ChunkVerifier::default();
@@ -332,7 +391,7 @@ impl SnapshotStore {
             let mut table = transaction.open_table(CHUNKS).map_err(io_error)?;
             for Section { id, chunks } in sections {
                 let known = id.and_then(|id| earlier.get(&id)).zip(previous.as_ref());
-                let kept = known.and_then(|(rows, table)| read_intact(table, rows));
+                let kept = known.and_then(|(rows, table)| self.read_intact(table, rows));
                 let encoded = kept.is_none().then_some(chunks).into_iter().flatten();
                 let mut insert = |row: &[u8]| -> io::Result<()> {
                     let (number, (sum, data)) =
@@ -362,55 +421,92 @@ impl SnapshotStore {
             heads.insert(HEAD_KEY, row.as_slice()).map_err(io_error)?;
         }
         transaction.commit().map_err(io_error)?;
-        *self.head.write() = Some(head.clone());
         Ok(head)
+    }
+
+    /// Reads the rows of a section, unless one has changed. A copy would carry damage into every
+    /// later snapshot, so the section is then encoded again.
+    fn read_intact<'a>(
+        &self,
+        table: &'a ReadOnlyTable<u64, &'static [u8]>,
+        rows: &[(u64, u32)],
+    ) -> Option<Vec<AccessGuard<'a, &'static [u8]>>> {
+        let read = |(number, crc): &(u64, u32)| {
+            let row = table.get(number).ok()??;
+            let is_same = crc32fast::hash(row.value()) == *crc;
+            if !is_same && verified(row.value()).is_none() {
+                drop(self.damage.report(ChunkError::Checksum(*number)));
+            }
+            is_same.then_some(row)
+        };
+        rows.iter().map(read).collect()
     }
 
     /// Reads and verifies one chunk. Returns `NotFound` if the snapshot was replaced. Each call
     /// uses its own short transaction, because a long one would prevent page reuse.
     pub(crate) fn chunk(&self, head: &SnapshotHeader, number: u64) -> io::Result<Bytes> {
-        let guard = self.database.read();
-        let database = guard.as_ref().ok_or_else(closed)?;
-        if stored_head(database)?.as_ref() != Some(head) {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "the snapshot has been replaced"));
-        }
-        let transaction = database.begin_read().map_err(io_error)?;
-        let rows = transaction.open_table(CHUNKS).map_err(io_error)?;
-        let row = rows.get(number).map_err(io_error)?;
-        let row = row.as_ref().map(AccessGuard::value);
-        match row.and_then(|row| row.split_at_checked(CHECKSUM_BYTES)) {
-            Some((sum, data)) if checksum(data) == sum => Ok(Bytes::copy_from_slice(data)),
-            _ => Err(io::Error::new(io::ErrorKind::InvalidData, ChunkError::Checksum(number))),
+        let read = {
+            let guard = self.database.read();
+            let database = guard.as_ref().ok_or_else(closed)?;
+            self.damage.guard(|| read_chunk(database, head, number))
+        };
+        read.map_err(|error| {
+            // A write changes the file before `self.head`, so wait for its end.
+            let _writing = self.writing.lock();
+            if self.head().as_ref() != Some(head) {
+                io::Error::new(io::ErrorKind::NotFound, "the snapshot has been replaced")
+            } else if number < head.chunks {
+                self.damage.report(error)
+            } else {
+                error
+            }
+        })
+    }
+
+    /// Verifies every page of the file, past redb's cache.
+    pub(crate) fn scrub(&self) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let mut guard = self.database.write();
+        let database = guard.as_mut().ok_or_else(closed)?;
+        match self.damage.guard(|| database.check_integrity().map_err(io_error)) {
+            Ok(true) => Ok(()),
+            // redb may have gone back to the previous snapshot, which the log no longer continues.
+            Ok(false) => Err(self.damage.report("it has failed the integrity check")),
+            Err(error) => Err(self.damage.report(error)),
         }
     }
 
     pub(crate) fn close(&self) -> io::Result<()> {
         match self.database.write().take() {
-            Some(database) => database.close().map_err(io_error),
+            Some(database) => self.damage.guard(|| database.close().map_err(io_error)),
             None => Ok(()),
         }
     }
 }
 
-/// Reads the rows of a section, unless one has changed. A copy would carry damage into every later
-/// snapshot, whereas encoding the section again repairs it.
-fn read_intact<'a>(
-    table: &'a ReadOnlyTable<u64, &'static [u8]>,
-    rows: &[(u64, u32)],
-) -> Option<Vec<AccessGuard<'a, &'static [u8]>>> {
-    let read = |(number, crc): &(u64, u32)| {
-        let row = table.get(number).ok()??;
-        (crc32fast::hash(row.value()) == *crc).then_some(row)
-    };
-    rows.iter().map(read).collect()
+fn read_chunk(database: &Database, head: &SnapshotHeader, number: u64) -> io::Result<Bytes> {
+    // One transaction reads both, so that the chunk belongs to the header.
+    let transaction = database.begin_read().map_err(io_error)?;
+    if stored_head(&transaction)?.as_ref() != Some(head) {
+        return Err(io::Error::other("the snapshot's header has changed"));
+    }
+    let rows = transaction.open_table(CHUNKS).map_err(io_error)?;
+    let row = rows.get(number).map_err(io_error)?;
+    let data = row.as_ref().and_then(|row| verified(row.value())).map(Bytes::copy_from_slice);
+    data.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, ChunkError::Checksum(number)))
+}
+
+/// Returns the data of a chunk's row, if it matches its checksum.
+fn verified(row: &[u8]) -> Option<&[u8]> {
+    let (sum, data) = row.split_at_checked(CHECKSUM_BYTES)?;
+    (checksum(data) == sum).then_some(data)
 }
 
 fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the snapshot file is closed")
 }
 
-fn stored_head(database: &Database) -> io::Result<Option<SnapshotHeader>> {
-    let transaction = database.begin_read().map_err(io_error)?;
+fn stored_head(transaction: &ReadTransaction) -> io::Result<Option<SnapshotHeader>> {
     let heads = match transaction.open_table(HEAD) {
         Ok(heads) => heads,
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),

@@ -5,11 +5,13 @@
 
 mod backups;
 mod cluster;
+mod damage;
 mod divergence;
 mod failover;
 mod faults;
 mod field_reports;
 mod fitness;
+mod full_disks;
 mod harness;
 mod membership;
 mod recovery;

@@ -106,14 +106,6 @@ impl Disk for OsDisk {
         let stats = rustix::fs::statvfs(dir)?;
         Ok(Some(stats.f_bavail.saturating_mul(stats.f_frsize)))
     }
-    fn reserve(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        let file = private_file().truncate(true).open(path)?;
-        let allocated = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes);
-        allocated.or_else(|error| {
-            fs::remove_file(path)?;
-            Err(error.into())
-        })
-    }
 }
 
 fn private_file() -> OpenOptions {
@@ -181,6 +173,11 @@ impl FatalHook for AbortProcess {
         if let FatalError::Wiped(_) | FatalError::Duplicate { .. } = error {
             // An operator error, not a crash.
             tracing::error!(name: "fatal", "{error}");
+            std::process::exit(1);
+        }
+        if let FatalError::Damaged(_) = error {
+            // A core dump would not explain a fault of the disk.
+            tracing::error!(name: "fatal", "{error}; see docs/operate/masters.md#corrupt-files");
             std::process::exit(1);
         }
         if let FatalError::Removed { .. } = error {

@@ -22,14 +22,15 @@ use tokio::sync::{mpsc, watch};
 use resources::types::id::LogIndex;
 
 use self::digests::{CapturedState, SectionCache};
-use crate::adapter::env::{Environment, Executor, FatalHook};
+use crate::adapter::env::deferring::is_abandoned;
+use crate::adapter::env::{Disk, Environment, Executor, FatalHook};
 use crate::adapter::types::{
     CommittedLeaderId, Entry, LogId, Membership, SnapshotMeta, StoredMembership, Types,
 };
 use crate::apply::audit_log::AuditLog;
 use crate::apply::worker::{Worker, lock_for_read};
 use crate::apply::{audit_log, levels};
-use crate::error::{FatalError, StartError};
+use crate::error::{Damage, FatalError, StartError};
 use crate::hash::Checksum;
 use crate::health::quarantine::Quarantine;
 use crate::log::database::corrupt;
@@ -53,6 +54,7 @@ struct Shared<M: Machine> {
     last_build: Mutex<Option<LogId>>,
     audit_log: AuditLog,
     quarantine: Quarantine,
+    disk: Arc<dyn Disk>,
     executor: Arc<dyn Executor>,
     fatal: Arc<dyn FatalHook>,
 }
@@ -259,8 +261,10 @@ impl<M: Machine> StateMachine<M> {
             Some(head) => {
                 let handle =
                     SnapshotHandle { head, source: SnapshotSource::Stored(snapshots.clone()) };
-                let machine =
-                    decode_snapshot::<M>(&handle).map_err(|error| corrupt(&path, error))?;
+                let machine = decode_snapshot::<M>(&handle).map_err(|error| {
+                    let reason = error.downcast::<Damage>().map(|damage| damage.reason);
+                    corrupt(&path, reason.unwrap_or_else(|other| other.to_string()))
+                })?;
                 AppliedState::new(machine, handle.head.position)
             }
         };
@@ -275,6 +279,7 @@ impl<M: Machine> StateMachine<M> {
                 last_build: Mutex::default(),
                 audit_log,
                 quarantine,
+                disk: environment.disk.clone(),
                 executor: environment.executor.clone(),
                 fatal: environment.fatal.clone(),
             }),
@@ -357,6 +362,15 @@ impl<M: Machine> StateMachine<M> {
         io::Error::new(io::ErrorKind::InvalidData, error)
     }
 
+    /// Waits until a full disk has taken the deferred writes of the snapshot and the audit log.
+    async fn wait_until_written(&self) -> io::Result<()> {
+        let path = self.shared.snapshots.path();
+        match self.shared.disk.written(path.parent().unwrap_or(path)).await {
+            Err(error) if !is_abandoned(&error) => Err(self.fail(FatalError::Snapshot(error))),
+            written => written,
+        }
+    }
+
     /// Runs a job on the `apply` thread, where it may take the lock.
     async fn on_apply_thread<T: Send + 'static>(
         &self,
@@ -404,18 +418,36 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for SnapshotBuilder<M> {
 }
 
 impl<M: Machine> StateMachine<M> {
+    /// Replaces a damaged snapshot by one of the current state. It bypasses openraft, for which a
+    /// failed build is fatal. A quarantined state is left to the leader's snapshot.
+    pub(crate) async fn repair_snapshot(&self) -> io::Result<()> {
+        let captured = self.clone().get_snapshot_builder().await.captured;
+        let Some(CapturedState { position, snapshot, sections }) = captured else { return Ok(()) };
+        // A restart does not apply the entries of a snapshot again, so they must be audited. The
+        // old file may also have deferred writes, for which a build waits.
+        self.shared.audit_log.sync().await;
+        self.wait_until_written().await?;
+        let snapshots = self.shared.snapshots.clone();
+        let build = move || {
+            snapshots.advance(position, M::sections(&snapshot), &mut sections.stored.lock())
+        };
+        self.blocking(build).await?.map(drop)
+    }
+
     async fn store(&self, captured: CapturedState<M>) -> io::Result<StoredSnapshot> {
         let CapturedState { position, snapshot, sections } = captured;
         // If a newer snapshot stays, openraft still gets this position, which it has seen applied.
         let meta = position.meta();
         // The log is purged after a snapshot, so the audit log must be durable first.
         self.shared.audit_log.sync().await;
+        self.wait_until_written().await?;
         let snapshots = self.shared.snapshots.clone();
         let build = move || {
             snapshots.advance(position, M::sections(&snapshot), &mut sections.stored.lock())
         };
         let stored = self.blocking(build).await?;
         let head = stored.map_err(|error| self.fail(FatalError::Snapshot(error)))?;
+        self.wait_until_written().await?;
         let source = SnapshotSource::Stored(self.shared.snapshots.clone());
         Ok(Snapshot { meta, snapshot: SnapshotHandle { head, source } })
     }
@@ -435,16 +467,21 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
         S: Stream<Item = io::Result<EntryResponder<Types<M>>>> + Unpin + OptionalSend,
     {
         // openraft has read them all already.
-        let entries: Vec<EntryResponder<Types<M>>> = entries.try_collect().await?;
+        let entries: Vec<EntryResponder<Types<M>>> =
+            entries.try_collect().await.map_err(|error| match error.downcast::<Damage>() {
+                Ok(damage) => self.fail(FatalError::Damaged(damage)),
+                Err(other) => other,
+            })?;
         let apply =
             move |shared: &Shared<M>| entries.into_iter().try_for_each(|it| shared.apply(it));
         self.on_apply_thread(apply).await?.map_err(|error| self.fail(error))
     }
 
     /// Declines while the state is quarantined or, unless forced, while a peer downloads the
-    /// current snapshot. The transfer timeout bounds that delay.
+    /// current snapshot or that is being repaired. The transfer timeout bounds the former delay.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder<M>> {
-        if !force && self.shared.snapshots.is_leased() {
+        let snapshots = &self.shared.snapshots;
+        if !force && (snapshots.is_leased() || snapshots.damage.is_pending()) {
             return None;
         }
         Some(self.get_snapshot_builder().await).filter(|builder| builder.captured.is_some())
@@ -484,6 +521,7 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
             })
             .await?
             .map_err(|error| self.fail(FatalError::Snapshot(error)))?;
+        self.wait_until_written().await?;
         let state = Box::new(AppliedState::new(machine, position));
         self.on_apply_thread(move |shared| shared.replace(*state)).await
     }

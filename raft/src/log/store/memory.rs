@@ -28,6 +28,10 @@ pub(super) struct LogCache<M: Machine> {
     /// Cumulative size at the start of entry `base`.
     start: u64,
     last: Option<LogId>,
+    /// Number of truncations, by which a reader of the database notices one.
+    pub(super) truncations: u64,
+    /// The highest index at which the database was found to be damaged.
+    pub(super) damaged: Option<u64>,
     /// The newest membership in the log when it was opened.
     pub(super) membership: Option<Membership>,
     pub(super) vote: Option<Vote>,
@@ -53,6 +57,8 @@ impl<M: Machine> LogCache<M> {
             base: 0,
             start: 0,
             last: None,
+            truncations: 0,
+            damaged: None,
             membership: None,
             vote: stored.vote,
             committed: stored.committed,
@@ -115,6 +121,11 @@ impl<M: Machine> LogCache<M> {
         self.entries.first_key_value().map_or(u64::MAX, |(index, _)| *index)
     }
 
+    /// Returns the indexes of the entries that only the database has.
+    pub(super) fn evicted(&self) -> std::ops::Range<u64> {
+        self.base..self.first_cached().min(self.end())
+    }
+
     /// Returns the cached entries in a range.
     pub(super) fn range(
         &self,
@@ -160,6 +171,7 @@ impl<M: Machine> LogCache<M> {
         if first >= self.end() {
             return;
         }
+        self.truncations += 1;
         self.drop_from(first);
         self.last = last.filter(|_| !self.ends.is_empty());
     }

@@ -1,6 +1,6 @@
 //! openraft's log storage: entries, votes and the directory's identity. The newest entries are
-//! cached in `memory.rs`, `identity.rs` has the metadata accessors, and all writes go to the writer
-//! in `log/writer.rs`.
+//! cached in `memory.rs`, `evicted.rs` reads the others, `identity.rs` has the metadata accessors,
+//! and all writes go to the writer in `log/writer.rs`.
 //!
 //! Invariants:
 //!
@@ -9,12 +9,13 @@
 //! - A vote is visible only once it is durable, or implied by a durable vote.
 //! - The queue has a byte budget. Waiting for it suspends the caller and never blocks a thread.
 
+mod evicted;
 mod identity;
 mod memory;
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,6 +36,7 @@ use crate::adapter::env::{Environment, Executor};
 use crate::adapter::types::{Entry, LogId, Types, Vote};
 use crate::config::Limits;
 use crate::error::StartError;
+use crate::log::damage::DamageRecord;
 use crate::log::files;
 use crate::log::files::OpenedLog;
 use crate::log::flusher::Flusher;
@@ -85,17 +87,17 @@ impl<M: Machine> LogStore<M> {
         limits: &Limits,
     ) -> Result<Self, StartError> {
         let disk = environment.disk.as_ref();
-        let OpenedLog { database, journal, checkpoint, stored } =
+        let OpenedLog { database, journal, next_segment, checkpoint, stored } =
             files::open::<M>(disk, path, limits.journal_bytes)?;
         let cache = LogCache::from_stored(stored, path, limits.cache_bytes)?;
-        let rows = Arc::new(Rows::new(database, cache.end()));
+        let damage = DamageRecord::new(path, environment.fatal.clone());
+        let rows = Arc::new(Rows::new(database, cache.end(), damage));
         let commit_times = Arc::new(Mutex::new(CommitTimes::default()));
         let (queue, requests) = mpsc::unbounded_channel();
         let committed = Arc::new(Mutex::new(None));
         let (flusher, flush_requests) = mpsc::unbounded_channel();
         let (recycled_sender, recycled) = mpsc::unbounded_channel();
-        // The second segment is free from the start.
-        let _ = recycled_sender.send(checkpoint.generations[1]);
+        drop(recycled_sender.send(next_segment));
         let writer = Writer {
             journal,
             requests,
@@ -111,6 +113,7 @@ impl<M: Machine> LogStore<M> {
         };
         let flusher = Flusher {
             rows: rows.clone(),
+            path: path.to_owned(),
             checkpoint,
             requests: flush_requests,
             recycled: recycled_sender,
@@ -223,15 +226,6 @@ impl<M: Machine> LogStore<M> {
         self.write(Change::Close).await
     }
 
-    /// Reads evicted entries from the database.
-    async fn read_evicted(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry<M>>> {
-        if range.is_empty() {
-            return Ok(Vec::new());
-        }
-        let rows = self.shared.rows.clone();
-        self.shared.executor.run(move || rows.entries::<M>(range, bytes)).await?
-    }
-
     async fn permit(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
         // Capped, so that a request larger than the budget only waits for an empty queue.
         let cost = kib(bytes).clamp(1, self.shared.budget_kib);
@@ -268,32 +262,41 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = half_open(&range);
-        let (evicted, cached) = {
-            let cache = self.shared.cache.read();
-            let end = end.min(cache.end());
-            if start >= end {
-                return Ok(Vec::new());
+        // A purge or truncation during the read of the database changes which entries are due.
+        loop {
+            let (evicted, cached) = {
+                let cache = self.shared.cache.read();
+                let end = end.min(cache.end());
+                if start >= end {
+                    return Ok(Vec::new());
+                }
+                let cached: Vec<Entry<M>> = cache.range(start..end).cloned().collect();
+                (start.max(cache.evicted().start)..end.min(cache.evicted().end), cached)
+            };
+            let wanted = evicted.end.saturating_sub(evicted.start);
+            match self.read_evicted(evicted, usize::MAX).await? {
+                (_, Some(damage)) => return Err(damage),
+                (mut entries, None) if entries.len() as u64 == wanted => {
+                    entries.extend(cached);
+                    return Ok(entries);
+                }
+                (_, None) => {}
             }
-            let cached: Vec<Entry<M>> = cache.range(start..end).cloned().collect();
-            (start.max(cache.first())..end.min(cache.first_cached()), cached)
-        };
-        let mut entries = self.read_evicted(evicted, usize::MAX).await?;
-        entries.extend(cached);
-        Ok(entries)
+        }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         Ok(self.shared.cache.read().vote)
     }
 
-    /// Returns as many entries as fit one message, but at least one. Returns none if `start` is
-    /// purged, because openraft would send the rest as if there were no gap. A replication stream
-    /// can ask for that after openraft has already switched to a snapshot.
+    /// Returns as many entries as fit one message, but at least one. The result ends before a
+    /// damaged entry, and may then be empty, because any error would stop openraft.
+    /// `network/client.rs` fails the stream instead.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry<M>>> {
         let limit = self.shared.append_bytes;
         let evicted = {
             let cache = self.shared.cache.read();
-            if start < cache.first() || start >= end {
+            if start >= end {
                 return Ok(Vec::new());
             }
             if start >= cache.first_cached() {
@@ -307,12 +310,9 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
                 }
                 return Ok(entries);
             }
-            start..end.min(cache.end()).min(cache.first_cached())
+            start..end.min(cache.evicted().end)
         };
-        let entries = self.read_evicted(evicted, limit).await?;
-        // The first entries may have been purged during the read.
-        let is_contiguous = entries.first().is_some_and(|entry| entry.index() == start);
-        Ok(if is_contiguous { entries } else { Vec::new() })
+        Ok(self.read_evicted(evicted, limit).await?.0)
     }
 }
 

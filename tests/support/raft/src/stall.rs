@@ -74,8 +74,9 @@ impl<D: Disk> Disk for StallingDisk<D> {
             None => self.disk.free_bytes(dir),
         }
     }
-    fn reserve(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        self.disk.reserve(path, bytes)
+    /// Without a cache, a node reads the bytes that a test has changed.
+    fn page_cache_bytes(&self) -> usize {
+        0
     }
 }
 

@@ -1,0 +1,130 @@
+//! Finds and repairs damage in the files of a running node, with the state in memory as the source.
+//!
+//! A damaged snapshot is built again. A damaged entry that is applied is no longer needed once a
+//! snapshot covers it, so it is purged. One that is not applied has no such replacement, and ends
+//! the node. Transfers, backups and replication report what they find, and a periodic scrub reads
+//! the rest.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::RaftMetrics;
+use openraft::async_runtime::WatchReceiver;
+
+use crate::adapter::env::Executor;
+use crate::adapter::env::deferring::{is_abandoned, is_out_of_space};
+use crate::adapter::types::{LogId, Raft, Types};
+use crate::apply::state_machine::StateMachine;
+use crate::error::Damage;
+use crate::log::damage::DamageRecord;
+use crate::log::store::LogStore;
+use crate::machine::Machine;
+use crate::node::Node;
+use crate::snapshot::builder;
+use crate::snapshot::store::SnapshotStore;
+
+/// Delay before a repair is tried again, as on a full disk or in quarantine.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Scrubber<M: Machine> {
+    pub(crate) raft: Raft<M>,
+    pub(crate) log: LogStore<M>,
+    pub(crate) snapshots: Arc<SnapshotStore>,
+    pub(crate) state: StateMachine<M>,
+    pub(crate) executor: Arc<dyn Executor>,
+    pub(crate) interval: Duration,
+    pub(crate) heartbeat: Duration,
+}
+
+impl<M: Machine> Scrubber<M> {
+    /// Never returns. The repairs run side by side, because the log's may wait for a snapshot.
+    pub(crate) async fn run(self) {
+        tokio::join!(biased; self.scrub(), self.repair_snapshots(), self.repair_logs());
+    }
+
+    async fn scrub(&self) {
+        loop {
+            tokio::time::sleep(self.interval).await;
+            // The stores record what they find, and other errors mean that they are closed.
+            if self.snapshots.last().is_some() && !self.snapshots.damage.is_pending() {
+                let snapshots = self.snapshots.clone();
+                drop(self.executor.run(move || snapshots.scrub()).await);
+            }
+            if let Some(applied) = self.applied() {
+                drop(self.log.scrub(applied).await);
+            }
+        }
+    }
+
+    async fn repair_snapshots(&self) {
+        let damage = &self.snapshots.damage;
+        loop {
+            damage.pending().await;
+            match self.state.repair_snapshot().await {
+                Ok(()) => {}
+                Err(error) if is_out_of_space(&error) || is_abandoned(&error) => {
+                    tracing::debug!(%error, "no space to repair the snapshot; retrying");
+                }
+                Err(error) => drop(damage.stop(format!("it cannot be replaced: {error}"))),
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn repair_logs(&self) {
+        loop {
+            self.log.damage().pending().await;
+            if let Err(error) = self.repair_log().await {
+                tracing::debug!(%error, "cannot repair the log; retrying");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    async fn repair_log(&self) -> io::Result<()> {
+        let mut metrics = self.raft.metrics();
+        while let Some(index) = self.log.damaged_index() {
+            // `apply` may have read a committed entry while it was intact. If not, it ends the node.
+            let committed = metrics.borrow_watched().local_committed;
+            let mut applied = self.state.applied();
+            applied.wait_for(|it| *it >= committed).await.map(drop).map_err(io::Error::other)?;
+            if self.applied() < Some(index) {
+                let reason = format!("entry {index} cannot be read, and is not applied yet");
+                return Err(self.log.damage().stop(reason));
+            }
+            // Purge all that the snapshot covers, since damage seldom ends with one row.
+            let built = builder::build(&self.raft, &self.state, self.heartbeat).await;
+            let covered = built.map_err(io::Error::other)?.0;
+            self.raft.trigger().purge_log(covered).await.map_err(io::Error::other)?;
+            // A leader postpones the purge while followers read the entries. If it loses the lead
+            // meanwhile, only the next snapshot lets openraft purge.
+            let term = |id: Option<LogId>| id.map(|id| id.committed_leader_id().term);
+            let before = term(metrics.borrow_watched().snapshot);
+            let is_over = |now: &RaftMetrics<Types<M>>| {
+                now.purged.is_some_and(|id| id.index >= covered) || term(now.last_applied) > before
+            };
+            while !is_over(&metrics.borrow_and_update()) {
+                metrics.changed().await.map_err(io::Error::other)?;
+            }
+        }
+        self.log.sync_purges().await?;
+        if self.log.damaged_index().is_none() {
+            self.log.damage().mark_repaired();
+        }
+        Ok(())
+    }
+
+    fn applied(&self) -> Option<u64> {
+        self.state.applied().borrow().map(|id| id.index)
+    }
+}
+
+impl<M: Machine> Node<M> {
+    /// Returns the last damage that this process has found in each of its files.
+    #[must_use]
+    pub fn damage(&self) -> Vec<Damage> {
+        let records = [self.inner.log.damage(), &self.inner.snapshots.damage];
+        records.into_iter().filter_map(DamageRecord::last).collect()
+    }
+}
