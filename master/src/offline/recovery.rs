@@ -85,6 +85,9 @@ pub struct Report {
     pub agents: Vec<KnownAgent>,
     /// Descriptions of the data that may be lost.
     pub may_be_lost: Vec<String>,
+    /// The damage at which the journal is truncated, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub journal_damage: Option<String>,
 }
 
 /// A member that the recovery removes.
@@ -125,9 +128,21 @@ impl Survivor {
     /// Fails if the directory cannot be read, an entry cannot be applied, or `skip` names an entry
     /// without commands.
     pub async fn open(work_dir: &Path, skip: &BTreeSet<LogIndex>) -> Result<Self, RecoveryError> {
-        let offline = Offline::<Replica>::open(work_dir).await?;
+        Self::replay(Offline::open(work_dir).await?, skip, None).await
+    }
+
+    async fn replay(
+        offline: Offline<Replica>,
+        skip: &BTreeSet<LogIndex>,
+        journal_damage: Option<String>,
+    ) -> Result<Self, RecoveryError> {
         match read(&offline, skip).await {
-            Ok(report) => Ok(Self { offline, report }),
+            Ok(mut report) => {
+                let last = report.last;
+                let lost = |damage| format!("all that its log held after entry {last}: {damage}");
+                report.may_be_lost.extend(journal_damage.as_ref().map(lost));
+                Ok(Self { offline, report: Report { journal_damage, ..report } })
+            }
             Err(error) => {
                 // Report the read error rather than any error from closing.
                 drop(offline.close().await);
@@ -145,11 +160,21 @@ impl Survivor {
         skip: &BTreeSet<LogIndex>,
     ) -> Result<Self, RecoveryError> {
         let damage = raft::truncate_journal(work_dir)?;
-        let mut survivor = Self::open(work_dir, skip).await?;
-        let Report { last, may_be_lost, .. } = &mut survivor.report;
-        may_be_lost
-            .extend(damage.map(|it| format!("all that its log held after entry {last}: {it}")));
-        Ok(survivor)
+        Self::replay(Offline::open(work_dir).await?, skip, damage).await
+    }
+
+    /// Returns the report that [`Self::open_truncated`] would give, without changing any file.
+    ///
+    /// # Errors
+    /// Fails like [`Self::open`], but not for a damaged journal that can be truncated.
+    pub async fn preview(
+        work_dir: &Path,
+        skip: &BTreeSet<LogIndex>,
+    ) -> Result<Report, RecoveryError> {
+        let (offline, damage) = Offline::preview(work_dir).await?;
+        let Self { offline, report } = Self::replay(offline, skip, damage).await?;
+        offline.close().await?;
+        Ok(report)
     }
 
     /// Returns the report of what would be kept and lost.
@@ -233,6 +258,7 @@ fn report(summary: &DirectorySummary, state: &State, skipped: &[LogEntry<Command
         left_behind,
         skipped,
         agents,
+        journal_damage: None,
     }
 }
 

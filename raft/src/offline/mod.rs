@@ -5,9 +5,11 @@
 //! - `salvage.rs`: reads a corrupt log up to the damage
 //! - `directory.rs`: sets old files aside
 //! - `recover.rs`: turns the directory into a one-node cluster after a lost majority
+//! - `overlay.rs`: a disk for dry runs, which changes no file
 //! - `restore.rs`: creates a work directory from a backup
 
 pub(crate) mod directory;
+mod overlay;
 pub(crate) mod recover;
 pub(crate) mod restore;
 pub(crate) mod salvage;
@@ -26,7 +28,7 @@ use resources::types::id::{LogIndex, MasterId, Term};
 use thiserror::Error;
 
 use crate::adapter::codec;
-use crate::adapter::env::Environment;
+use crate::adapter::env::{Disk, Environment};
 use crate::adapter::types::{Entry, LogId, Membership};
 use crate::apply::audit_log::AuditLog;
 use crate::apply::state_machine::StateMachine;
@@ -47,9 +49,19 @@ pub fn is_initialised(work_dir: &Path) -> bool {
     disk.has_content(&Files::in_dir(work_dir).log).unwrap_or(false)
 }
 
+fn check_is_usable(work_dir: &Path) -> Result<(), StartError> {
+    directory::WorkDir(work_dir).check(Environment::os().disk.as_ref())?;
+    if is_initialised(work_dir) {
+        Ok(())
+    } else {
+        Err(StartError::Empty { dir: work_dir.to_owned() })
+    }
+}
+
 /// An opened work directory, locked so that no master can start on it.
 pub struct Offline<M: Machine> {
     pub(crate) work_dir: PathBuf,
+    disk: Arc<dyn Disk>,
     pub(crate) files: Files,
     pub(crate) log: LogStore<M>,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -128,11 +140,24 @@ impl<M: Machine> Offline<M> {
     /// # Errors
     /// See [`StartError`]. Returns `InUse` while a master runs in the directory.
     pub async fn open(work_dir: &Path) -> Result<Self, StartError> {
-        let (environment, files) = (Environment::os(), Files::in_dir(work_dir));
-        directory::WorkDir(work_dir).check(environment.disk.as_ref())?;
-        if !is_initialised(work_dir) {
-            return Err(StartError::Empty { dir: work_dir.to_owned() });
-        }
+        check_is_usable(work_dir)?;
+        Self::open_in(Environment::os(), work_dir).await
+    }
+
+    /// Opens the directory as it would be after [`crate::truncate_journal`], and also returns that
+    /// function's result. Neither this call nor any method changes a file.
+    ///
+    /// # Errors
+    /// As for [`Self::open`], except for the damage that the truncation discards.
+    pub async fn preview(work_dir: &Path) -> Result<(Self, Option<String>), StartError> {
+        check_is_usable(work_dir)?;
+        let disk = Arc::new(overlay::OverlayDisk::default());
+        let damage = recover::truncate_journal_on(disk.as_ref(), work_dir)?;
+        Ok((Self::open_in(Environment { disk, ..Environment::os() }, work_dir).await?, damage))
+    }
+
+    async fn open_in(environment: Environment, work_dir: &Path) -> Result<Self, StartError> {
+        let files = Files::in_dir(work_dir);
         let mut log = LogStore::<M>::open(&environment, &files.log, &Limits::default())?;
         let opened = Self::open_rest(&mut log, &environment, work_dir).await;
         if opened.is_err() {
@@ -160,6 +185,7 @@ impl<M: Machine> Offline<M> {
         let last = log.get_log_state().await.map_err(io)?.last_log_id;
         Ok(Self {
             work_dir: work_dir.to_owned(),
+            disk: environment.disk.clone(),
             log: log.clone(),
             identity,
             state,

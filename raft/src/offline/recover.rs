@@ -23,7 +23,7 @@ use crate::log::store::LogStore;
 use crate::log::{database, rows};
 use crate::machine::Machine;
 use crate::membership::peers::StoreIds;
-use crate::offline::{Offline, is_initialised};
+use crate::offline::{Offline, check_is_usable};
 use crate::snapshot::store::{AppliedPosition, SnapshotStore};
 
 /// Name of the marker file that exists while a recovery is in progress.
@@ -36,10 +36,9 @@ impl<M: Machine> Offline<M> {
     /// # Errors
     /// See [`StartError`].
     pub async fn recover(self, state: &M::Snapshot) -> Result<(), StartError> {
-        let environment = Environment::os();
         let position = self.sole_member_position()?;
         let mark = self.work_dir.join(MARKER_FILE);
-        write_marker(environment.disk.as_ref(), &mark)
+        write_marker(self.disk.as_ref(), &mark)
             .map_err(|source| StartError::Io { path: mark.clone(), source })?;
         let (term, last) = (self.term(), position.last);
         let peers = position.membership.membership().nodes().map(|(id, peer)| wire::Member {
@@ -58,7 +57,7 @@ impl<M: Machine> Offline<M> {
         let closed = self.log.close().await.and_then(|()| self.snapshots.close());
         written
             .and(closed)
-            .and_then(|()| environment.disk.remove(&mark))
+            .and_then(|()| self.disk.remove(&mark))
             .map_err(|source| StartError::Io { path: self.work_dir.clone(), source })
     }
 
@@ -105,18 +104,23 @@ impl<M: Machine> Offline<M> {
 /// # Errors
 /// See [`StartError`]. Other kinds of corruption are errors too.
 pub fn truncate_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
-    if !is_initialised(work_dir) {
-        return Err(StartError::Empty { dir: work_dir.to_owned() });
-    }
-    let (disk, path) = (Environment::os().disk, Files::in_dir(work_dir).log);
-    let database = database::open(disk.as_ref(), &path)?;
+    check_is_usable(work_dir)?;
+    truncate_journal_on(Environment::os().disk.as_ref(), work_dir)
+}
+
+pub(super) fn truncate_journal_on(
+    disk: &dyn Disk,
+    work_dir: &Path,
+) -> Result<Option<String>, StartError> {
+    let path = Files::in_dir(work_dir).log;
+    let database = database::open(disk, &path)?;
     let Some(mut mark) = rows::read_checkpoint(&database, &path)? else { return Ok(None) };
-    let segments = Segments::open(disk.as_ref(), &path, Limits::default().journal_bytes)?;
+    let segments = Segments::open(disk, &path, Limits::default().journal_bytes)?;
     let tail = segments.read_until_damage(&mark)?;
     let Some(damage) = tail.damage else { return Ok(None) };
     mark.applied = tail.last;
     mark.recycle_all();
-    write_marker(disk.as_ref(), &work_dir.join(MARKER_FILE))
+    write_marker(disk, &work_dir.join(MARKER_FILE))
         .and_then(|()| rows::apply(&database, &tail.records, &mark, Durability::Immediate))
         .and_then(|()| segments.extend())
         .map_err(|source| StartError::Io { path, source })?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use master::offline::guards::is_listening;
 use master::offline::recovery::{Report, Survivor};
 use resources::types::id::LogIndex;
@@ -18,6 +18,7 @@ use crate::exit::{self, Failure};
 
 /// Flags of `recover`.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("unprompted").args(["yes", "dry_run"]).multiple(true)))]
 pub(crate) struct Recover {
     /// Config file of the surviving master; if several survive, the one whose last log entry has
     /// the highest term, then the highest index (see --dry-run)
@@ -29,8 +30,8 @@ pub(crate) struct Recover {
     /// Skip the commands of this log entry because they cannot be applied; a last resort
     #[arg(long, value_name = "INDEX")]
     skip_entry: Vec<u64>,
-    /// Truncate the journal at the first damaged record; `debug log` shows what is kept
-    #[arg(long, requires = "yes", conflicts_with = "dry_run")]
+    /// Truncate the journal at the first damaged record; --dry-run shows what is kept
+    #[arg(long, requires = "unprompted")]
     cut_journal: bool,
     /// Continue even if something is listening at another member's address
     #[arg(long)]
@@ -48,28 +49,36 @@ pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure>
     let configured = recover.config.as_deref().map(read_config).transpose()?.map(|it| it.work_dir);
     let work_dir = configured.or_else(|| recover.work_dir.clone()).expect("clap requires one");
     let skip: BTreeSet<LogIndex> = recover.skip_entry.iter().copied().map(LogIndex).collect();
-    let survivor = if recover.cut_journal {
-        Survivor::open_truncated(&work_dir, &skip).await
+    let show = |report: &Report| if output.is_data() { Ok(()) } else { print(&text(report)) };
+    let report = if recover.dry_run {
+        let report = Survivor::preview(&work_dir, &skip).await.map_err(refused)?;
+        show(&report)?;
+        report
     } else {
-        Survivor::open(&work_dir, &skip).await
-    };
-    let survivor = survivor.map_err(refused)?;
-    let report = survivor.report().clone();
-    if !output.is_data() {
-        print(&text(&report))?;
-    }
-    if let Err(failure) = check_preconditions(&recover, &report) {
-        survivor.close().await.map_err(refused)?;
-        return Err(failure);
-    }
-    if recover.dry_run {
-        survivor.close().await.map_err(refused)?;
-    } else {
-        survivor.recover(&work_dir).await.map_err(refused)?;
+        let survivor = if recover.cut_journal {
+            // The cut cannot be undone, so everything that may refuse comes first.
+            let report = Survivor::preview(&work_dir, &skip).await.map_err(refused)?;
+            check_preconditions(&recover, &report)?;
+            Survivor::open_truncated(&work_dir, &skip).await
+        } else {
+            Survivor::open(&work_dir, &skip).await
+        };
+        let survivor = survivor.map_err(refused)?;
+        show(survivor.report())?;
+        if let Err(failure) = check_preconditions(&recover, survivor.report()) {
+            survivor.close().await.map_err(refused)?;
+            return Err(failure);
+        }
+        let report = survivor.recover(&work_dir).await.map_err(refused)?;
         fix_owner(&work_dir, recover.config.as_deref())?;
-    }
+        report
+    };
     match (output.is_data(), recover.dry_run) {
         (true, is_dry) => print_data(output, &json!({"recovered": !is_dry, "report": report})),
+        (false, true) if report.journal_damage.is_some() => print(
+            "nothing was changed; the journal is damaged, so this recovery needs --cut-journal \
+             --yes\n",
+        ),
         (false, true) => print("nothing was changed\n"),
         (false, false) => print(&format!(
             "recovered; the report is in {}/recovery.json\n{NEXT}",
@@ -83,9 +92,6 @@ fn refused(error: impl std::error::Error) -> Failure {
 }
 
 fn check_preconditions(recover: &Recover, report: &Report) -> Result<(), Failure> {
-    if recover.dry_run {
-        return Ok(());
-    }
     if !recover.ignore_members
         && let Some(removed) = report.left_behind.iter().find(|removed| is_listening(&removed.peer))
     {

@@ -197,8 +197,28 @@ async fn flipped_bit_in_the_journal_loses_only_later_entries() {
     assert!(is_truncated(&String::from_utf8_lossy(&dumped.stdout)), "{}", stderr_of(&dumped));
     assert_eq!(holdfast(&["recover", "--work-dir", &dir, "--yes"]).status.code(), Some(1));
 
+    let contents = || {
+        let files = fs::read_dir(&dir).unwrap().map(|file| file.unwrap().path());
+        let read = files.map(|path| (fs::read(&path).ok(), path));
+        read.collect::<std::collections::BTreeSet<_>>()
+    };
+    let before = contents();
+    let previews = [&["--dry-run"][..], &["--dry-run", "--cut-journal"]].map(|flags| {
+        let previewed = holdfast(&[&["recover", "--work-dir", &dir], flags].concat());
+        assert_success(&previewed);
+        String::from_utf8(previewed.stdout).unwrap()
+    });
+    assert_eq!(previews[0], previews[1]);
+    let (preview, advice) = previews[0].split_once("nothing was changed").unwrap();
+    assert!(advice.contains("--cut-journal --yes"), "{advice}");
+    // A recovery that refuses must not have cut the journal.
+    let skip = ["recover", "--work-dir", &dir, "--yes", "--cut-journal", "--skip-entry", "9999"];
+    assert_eq!(holdfast(&skip).status.code(), Some(1));
+    assert!(contents() == before, "a file has changed");
+
     let recovered = holdfast(&["recover", "--work-dir", &dir, "--yes", "--cut-journal"]);
     assert_success(&recovered);
+    assert!(recovered.stdout.starts_with(preview.as_bytes()), "{preview}");
     assert!(String::from_utf8_lossy(&recovered.stdout).contains("all that its log held after"));
     dev.cluster.start(Member::Master(0)).unwrap();
     assert!(is_truncated(&dev.read("/api/v1/reservations").await.to_string()));
