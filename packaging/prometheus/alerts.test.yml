@@ -152,6 +152,20 @@ tests:
       - {eval_time: 290m, alertname: HoldfastDiskFull}
   - interval: 1m
     input_series:
+      - series: 'master_raft_damaged_files{instance="m1:5050",job="holdfast-master"}'
+        values: 0+0x119 1+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastDamagedFile}
+      - eval_time: 170m
+        alertname: HoldfastDamagedFile
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
+            exp_annotations:
+              summary: Master m1:5050 has found damage in its files.
+              runbook: docs/operate/alerts.md#holdfastdamagedfile
+      - {eval_time: 290m, alertname: HoldfastDamagedFile}
+  - interval: 1m
+    input_series:
       - series: 'master_raft_quarantined{instance="m1:5050",job="holdfast-master"}'
         values: 0+0x119 1+0x59 0+0x119
     alert_rule_test:

@@ -128,6 +128,13 @@ groups:
           summary: The disk of master {{ $labels.instance }} is full.
           runbook: docs/operate/alerts.md#holdfastdiskfull
 
+      - alert: HoldfastDamagedFile
+        expr: master_raft_damaged_files > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Master {{ $labels.instance }} has found damage in its files.
+          runbook: docs/operate/alerts.md#holdfastdamagedfile
+
       - alert: HoldfastStateDiffers
         expr: master_raft_quarantined == 1 or increase(master_raft_divergences_total[1h]) > 0
         labels: {severity: critical}

@@ -52,7 +52,7 @@ fn progress(raft: &RaftStats) -> impl Iterator<Item = Sample> {
     }))
 }
 
-fn comparison(raft: &RaftStats) -> [Sample; 6] {
+fn comparison(raft: &RaftStats) -> [Sample; 7] {
     let compared = raft.comparisons.index.map_or(0, |index| index.0);
     [
         Sample::gauge(
@@ -64,6 +64,11 @@ fn comparison(raft: &RaftStats) -> [Sample; 6] {
             "master_raft_quarantined",
             "1 while this master's state differs from that of the majority.",
             flag(raft.is_quarantined),
+        ),
+        Sample::gauge(
+            "master_raft_damaged_files",
+            "Number of this master's files in which it has found damage since its start.",
+            count(raft.damaged_files),
         ),
         Sample::gauge(
             "master_raft_disk_full",

@@ -70,6 +70,7 @@ pub(crate) struct RaftStats {
     pub(crate) timing: Option<Timing>,
     pub(crate) failover: FailoverCounts,
     pub(crate) is_quarantined: bool,
+    pub(crate) damaged_files: u64,
     pub(crate) is_disk_full: bool,
     /// Duration of the current disk stall, if any.
     pub(crate) disk_stalled: Option<Duration>,

@@ -2,6 +2,8 @@
 //!
 //! - `reach.rs`: masters that give no status, and a missing leader
 //! - `masters.rs`: consensus, and the masters' disks and clocks
+//! - `damage.rs`: damaged files of running masters
+//! - `space.rs`: full disks that stop the calls that add data
 //! - `rivals.rs`: the masters of another incarnation
 //! - `upgrades.rs`: an unfinished upgrade
 //! - `progress.rs`: stalled masters, and a leader that does not commit
@@ -29,6 +31,7 @@ mod alarms;
 pub(crate) mod backups;
 mod certificates;
 mod credentials;
+mod damage;
 mod drills;
 mod fitness;
 pub(crate) mod frameworks;
@@ -42,6 +45,7 @@ mod rivals;
 mod secrets;
 mod services;
 mod settings;
+mod space;
 mod teams;
 mod upgrades;
 mod volumes;
@@ -61,7 +65,9 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     if rivals::has_conceded(survey) {
         return findings;
     }
+    findings.extend(space::exhausted(survey));
     findings.extend(progress::all(survey));
+    findings.extend(damage::all(survey));
     findings.extend(reach::all(survey));
     findings.extend(masters::all(survey));
     findings.extend(upgrades::unfinished(survey));

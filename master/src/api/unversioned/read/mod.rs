@@ -128,6 +128,7 @@ async fn metric_inputs(app: &App, request: &ApiRequest) -> MetricInputs {
         ..MetricInputs::default()
     };
     (inputs.raft.commit_times, inputs.raft.snapshot_bytes) = app.handle.storage_stats();
+    inputs.raft.damaged_files = app.handle.node().damage().len() as u64;
     inputs.raft.stalls = app.handle.node().progress().stalls();
     inputs.raft.resignations = app.handle.node().progress().resignations();
     // A stale read does not block. If it fails, the other metrics are still reported.
