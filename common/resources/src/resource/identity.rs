@@ -5,6 +5,7 @@ use triomphe::Arc;
 
 use crate::containers::trie::TrieKey;
 use crate::resource::sort_key::Encoder;
+use crate::resource::stack::Stack;
 use crate::resource::value::Value;
 use crate::resource::{Reservation, Resource};
 use crate::types::id::VolumeId;
@@ -136,6 +137,15 @@ impl TrieKey for SetEntry {
 impl SetEntry {
     pub(crate) fn new(resource: &Resource, count: u64) -> Self {
         Self { resource: Arc::new(resource.clone()), count }
+    }
+    /// Like `new`, but shares the allocation of `stack` if the resource's own stack is equal, so
+    /// that the volumes of one reservation hold it once.
+    pub(crate) fn sharing(resource: &Resource, count: u64, stack: &Stack) -> Self {
+        let mut resource = resource.clone();
+        if resource.reservations == *stack {
+            resource.reservations.clone_from(stack);
+        }
+        Self { resource: Arc::new(resource), count }
     }
     /// Returns whether both have the same allocation and count.
     pub(crate) fn is_clone_of(&self, other: &Self) -> bool {

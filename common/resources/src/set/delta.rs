@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use crate::operation::conversion::{Conversion, ConversionError};
 use crate::resource::identity::{Key, SetEntry};
 use crate::resource::sort_key::Encoder;
+use crate::resource::stack::Stack;
 use crate::resource::value::Scalar;
 use crate::resource::{DiskSource, Resource};
 use crate::set::Resources;
@@ -46,8 +47,9 @@ impl<'a> DeltaBuilder<'a> {
 
     /// Subtracts the resources that a step consumes and adds those it produces.
     pub(crate) fn convert(&mut self, step: &Conversion) -> Result<(), ConversionError> {
+        let mut stack = Stack::default();
         if let [resource] = &step.consumed[..] {
-            self.subtract(resource, 1)?;
+            stack = self.subtract(resource, 1)?;
         } else {
             // Merge the consumed resources first, so that an error names the sum of duplicates.
             for (resource, count) in Resources::from_iter(&step.consumed).entries() {
@@ -57,7 +59,7 @@ impl<'a> DeltaBuilder<'a> {
         for resource in step.converted.iter().filter(|resource| !resource.is_void()) {
             match self.current(resource) {
                 Some(stored) => stored.add(resource, 1),
-                absent @ None => *absent = Some(SetEntry::new(resource, 1)),
+                absent @ None => *absent = Some(SetEntry::sharing(resource, 1, &stack)),
             }
         }
         Ok(())
@@ -81,16 +83,17 @@ impl<'a> DeltaBuilder<'a> {
         Ok(self.delta)
     }
 
-    fn subtract(&mut self, resource: &Resource, count: u64) -> Result<(), ConversionError> {
+    /// Returns the stack of the entry that had the resource.
+    fn subtract(&mut self, resource: &Resource, count: u64) -> Result<Stack, ConversionError> {
         if resource.is_void() {
-            return Ok(());
+            return Ok(Stack::default());
         }
         let current = self.current(resource);
-        match current.take_if(|stored| stored.contains(&resource.value, count)) {
-            Some(stored) => *current = stored.without(resource, count),
-            None => return Err(self.set.insufficient(resource)),
-        }
-        Ok(())
+        let Some(stored) = current.take_if(|stored| stored.contains(&resource.value, count)) else {
+            return Err(self.set.insufficient(resource));
+        };
+        *current = stored.without(resource, count);
+        Ok(stored.resource.reservations.clone())
     }
 
     /// Returns the entry of a resource after the steps so far.

@@ -401,9 +401,11 @@ impl<'a> FromIterator<&'a Resource> for Resources {
 
 impl From<Vec<(Resource, u64)>> for Resources {
     fn from(entries: Vec<(Resource, u64)>) -> Self {
-        let mut set = Self::new();
+        let (mut set, mut previous) = (Self::new(), Stack::default());
         for (resource, count) in &entries {
-            set.add_counted(resource, *count, || SetEntry::new(resource, *count));
+            let entry = SetEntry::sharing(resource, *count, &previous);
+            previous.clone_from(&entry.resource.reservations);
+            set.add_counted(resource, *count, || entry);
         }
         set
     }

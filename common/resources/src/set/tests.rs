@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::operation::Operation;
 use crate::resource::value::{Scalar, Value};
 use crate::resource::{Disk, Persistence, Reservation, ReservationKind, VolumeMode, VolumeMount};
 use crate::types::id::Principal;
@@ -34,6 +35,20 @@ fn overlap_keeps_only_the_touched_numbers_and_items() {
     let touched = parse("cpus:1;gpus:1;ports:[8-21];ids:[5-6];disks:{c,d}");
     let overlap = used.overlap(&touched.iter().cloned().collect::<Vec<_>>());
     assert_eq!(overlap, parse("cpus:3;ports:[8-10,20-21];disks:{c}"));
+}
+
+#[test]
+fn volumes_of_one_reservation_share_its_stack() {
+    let volumes = ["v1", "v2"].map(|id| volume("ads", id, "data"));
+    let mut created = Resources::from_iter(volumes.iter().map(Resource::to_plain_disk));
+    for volume in &volumes {
+        created.apply(&Operation::Create { volumes: vec![volume.clone()] }).unwrap();
+    }
+    let decoded = Resources::from(volumes.map(|it| (it, 1)).to_vec());
+    for set in [created, decoded] {
+        let stacks = Vec::from_iter(set.iter().map(|it| it.reservations.as_ptr()));
+        assert_eq!(stacks, [stacks[0]; 2]);
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::containers::trie::TrieKey;
 use crate::types::shared_str::SharedStr;
 use crate::types::truncate;
 
@@ -16,6 +17,13 @@ pub const ROLE_BYTES_MAX: usize = 200;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "SharedStr", into = "SharedStr")]
 pub struct Role(SharedStr);
+
+impl TrieKey for Role {
+    type Bytes<'a> = &'a [u8];
+    fn bytes(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
 
 /// A malformed role.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -78,7 +78,7 @@ pub(crate) struct Destroyed {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Tags {
     /// One for each volume of the agent's total.
-    live: PersistentMap<Role, Trie<VolumeId, Tag>>,
+    live: Trie<Role, Trie<VolumeId, Tag>>,
     pub(crate) destroyed: PersistentMap<(VolumeName, Seq), Destroyed>,
 }
 
@@ -93,10 +93,13 @@ impl Tags {
     }
 
     pub(crate) fn insert(&mut self, (role, id): VolumeName, tag: Tag) {
-        if !self.live.contains_key(&role) {
-            self.live.insert_mut(role.clone(), Trie::default());
+        if let Some(all) = self.live.get_mut(&role) {
+            all.insert(id, tag);
+        } else {
+            let mut all = Trie::default();
+            all.insert(id, tag);
+            self.live.insert(role, all);
         }
-        self.live.get_mut(&role).expect("inserted above").insert(id, tag);
     }
 
     pub(super) fn remove(&mut self, name: &VolumeName) -> Option<Tag> {
@@ -104,7 +107,7 @@ impl Tags {
         let all = self.live.get_mut(&name.0)?;
         all.remove(&name.1);
         if all.is_empty() {
-            self.live.remove_mut(&name.0);
+            self.live.remove(&name.0);
         }
         Some(tag)
     }
