@@ -109,6 +109,6 @@ agent_drills() {
   drill agents agent-partition --rounds $((10 * factor))
   drill agents stale-checkpoint --rounds $((4 * factor))
   drill agents masters-wiped --rounds $((2 * factor))
-  drill agents disk-full --rounds $((8 * factor))
+  drill agents disk-full --rounds $((5 * factor))
   stop_cluster agents
 }

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use crate::cluster::loop_disk::FileSystem;
-use crate::drills::storm::{degraded, power_loss};
+use crate::drills::storm::{degraded, disk_full, power_loss};
 use crate::drills::{
-    agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
-    framework_failover, large_state, leader_kill, lost_answers, machine_loss, masters_wiped,
-    quiet_leader, replace_members, service_failover, stale_checkpoint, storm, volume_move,
+    agent_kill, agent_partition, agent_reboot, dropped_packets, fixture, framework_failover,
+    large_state, leader_kill, lost_answers, machine_loss, masters_wiped, quiet_leader,
+    replace_members, service_failover, stale_checkpoint, storm, volume_move,
 };
 use crate::report::Summary;
 
@@ -145,7 +145,7 @@ impl Drill {
             }
             Self::StaleCheckpoint => "An agent restarts with a checkpoint older than its volumes",
             Self::MastersWiped => "All masters' directories are wiped or rolled back",
-            Self::DiskFull => "The disk of an agent, the leader or a follower fills up",
+            Self::DiskFull => "The disks of one, most or all masters, or of an agent, fill up",
             Self::PowerLoss => "One, most or all hosts lose power and their unsynced writes",
             Self::Degraded => "A disk, thread, log, link, port or CPU of masters is slow or hangs",
             Self::DroppedPackets => "A port of the leader silently drops all packets",
@@ -164,7 +164,8 @@ impl Drill {
             Self::Storm | Self::KillStorm | Self::LeaderHunt | Self::MachineLoss => 20,
             Self::Partitions | Self::QuietLeader | Self::LargeState => 60,
             Self::DroppedPackets => 9,
-            Self::ReplaceMembers | Self::DiskFull | Self::LostAnswers => 6,
+            Self::ReplaceMembers | Self::LostAnswers => 6,
+            Self::DiskFull => disk_full::ROUND_TIME.as_secs(),
             Self::AgentPartition | Self::MastersWiped => 5,
             Self::PowerLoss => power_loss::ROUND_TIME.as_secs(),
             Self::Degraded => degraded::ROUND_TIME.as_secs(),
@@ -202,6 +203,7 @@ impl Drill {
             Self::DroppedPackets => 2,
             // One, most and all hosts.
             Self::PowerLoss => 3,
+            Self::DiskFull => disk_full::ROUNDS_MIN as u64,
             _ => 1,
         };
         usize::try_from(rounds.max(rounds_min)).unwrap_or(usize::MAX)
@@ -238,7 +240,7 @@ impl Drill {
             Self::AgentPartition => agent_partition::run(options).await?.into(),
             Self::StaleCheckpoint => stale_checkpoint::run(options).await?.into(),
             Self::MastersWiped => masters_wiped::run(options).await?.into(),
-            Self::DiskFull => disk_full::run(options).await?.into(),
+            Self::DiskFull => Box::pin(disk_full::run(options, None)).await?.into(),
             Self::PowerLoss => {
                 Box::pin(power_loss::run(options, FileSystem::default(), None)).await?.into()
             }

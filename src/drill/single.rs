@@ -7,7 +7,8 @@ use std::time::Duration;
 use chaos::catalog::Drill;
 use chaos::cluster::loop_disk::FileSystem;
 use chaos::drills::fixture::Options;
-use chaos::drills::storm::power_loss;
+use chaos::drills::outcome::Report;
+use chaos::drills::storm::{disk_full, power_loss};
 use chaos::drills::{framework_failover, quiet_leader};
 use chaos::report::record::Record;
 use chaos::report::{Summary, count};
@@ -79,24 +80,33 @@ struct PowerLoss {
     history: Option<PathBuf>,
 }
 
-impl PowerLoss {
-    /// Handles interrupts, because the cluster's processes would exit with this one.
-    async fn run(self) -> Result<Summary, Failure> {
-        let refused =
-            |error: &dyn Display| Failure::Refused(format!("drill power-loss: {error:#}"));
-        let interrupts = Interrupts::new().map_err(|error| refused(&error))?;
-        let options = self.rounds.options();
-        let record = options.record.clone();
-        let drill = Box::pin(power_loss::run(options, self.file_system, self.history.as_deref()));
-        let summary: Summary = tokio::select! {
-            report = drill => report.map_err(|error| refused(&error))?.into(),
-            error = handle_interrupts(interrupts, &record) => return Err(refused(&error)),
-        };
-        if !record.is_running() && summary.violations.is_empty() {
-            return Err(refused(&"interrupted"));
-        }
-        Ok(summary)
+/// Flags of `holdfast drill disk-full`.
+#[derive(Debug, clap::Args)]
+struct DiskFull {
+    #[command(flatten)]
+    rounds: Rounds,
+    /// Write the calls and their results as JSON lines, for another linearizability checker
+    #[arg(long, value_name = "FILE")]
+    history: Option<PathBuf>,
+}
+
+/// Runs a drill that moves the cluster to other disks. An interrupt lets it move the cluster back.
+async fn run_on_own_disks<E: Display>(
+    name: &str,
+    options: Options,
+    run: impl AsyncFnOnce(Options) -> Result<Report, E>,
+) -> Result<Summary, Failure> {
+    let refused = |error: &dyn Display| Failure::Refused(format!("drill {name}: {error:#}"));
+    let interrupts = Interrupts::new().map_err(|error| refused(&error))?;
+    let record = options.record.clone();
+    let summary: Summary = tokio::select! {
+        report = Box::pin(run(options)) => report.map_err(|error| refused(&error))?.into(),
+        error = handle_interrupts(interrupts, &record) => return Err(refused(&error)),
+    };
+    if !record.is_running() && summary.violations.is_empty() {
+        return Err(refused(&"interrupted"));
     }
+    Ok(summary)
 }
 
 fn file_system(text: &str) -> Result<FileSystem, String> {
@@ -155,8 +165,8 @@ fn process(drill: Drill) -> Option<Process> {
         ),
         Drill::DiskFull => (
             "drill disk-full",
-            "Fills the disk of an agent, the leader or a follower, and checks that \
-             nothing acknowledged is lost",
+            "Fills the disks of one, most and all masters and of an agent, and checks that reads \
+             and releases go on and that nothing acknowledged is lost",
         ),
         Drill::ServiceFailover => (
             "drill service-failover",
@@ -194,6 +204,7 @@ fn example(drill: Drill) -> &'static str {
         Drill::ReplaceMembers => "--rounds 1",
         Drill::QuietLeader => "--for 30mins",
         Drill::PowerLoss => "--rounds 20 --file-system xfs",
+        Drill::DiskFull => "--rounds 10 --history calls.jsonl",
         Drill::Degraded => "--faults hung-disk,lossy --on leader",
         _ => "--rounds 50",
     }
@@ -205,6 +216,7 @@ pub(super) fn command(drill: Drill) -> Option<Command> {
         Drill::FrameworkFailover => process.command::<Failover>(),
         Drill::QuietLeader => process.command::<Quiet>(),
         Drill::PowerLoss => process.command::<PowerLoss>(),
+        Drill::DiskFull => process.command::<DiskFull>(),
         Drill::Degraded => process.command::<Degraded>(),
         Drill::ReplaceMembers => process.command::<Rounds<true>>(),
         _ => process.command::<Rounds>(),
@@ -228,7 +240,16 @@ pub(super) async fn run(drill: Drill, argv: &[String]) -> Result<(), Failure> {
             quiet_leader::run(&dir, time, hogs as usize, &Record::default()).await
         }
         Drill::ReplaceMembers => run_rounds(process.parse::<Rounds<true>>(argv)?.0.options()).await,
-        Drill::PowerLoss => Ok(process.parse::<PowerLoss>(argv)?.0.run().await?),
+        Drill::PowerLoss => {
+            let (PowerLoss { rounds, file_system, history }, _) = process.parse(argv)?;
+            let run = async |it| power_loss::run(it, file_system, history.as_deref()).await;
+            Ok(run_on_own_disks(name, rounds.options(), run).await?)
+        }
+        Drill::DiskFull => {
+            let (DiskFull { rounds, history }, _) = process.parse(argv)?;
+            let run = async |it| disk_full::run(it, history.as_deref()).await;
+            Ok(run_on_own_disks(name, rounds.options(), run).await?)
+        }
         Drill::Degraded => Ok(process.parse::<Degraded>(argv)?.0.run(argv).await?),
         _ => run_rounds(process.parse::<Rounds>(argv)?.0.options()).await,
     };

@@ -1,4 +1,4 @@
-// Checks a history of `holdfast drill power-loss`, read from standard input, with Porcupine. It
+// Checks the file that a drill writes with --history, read from standard input, with Porcupine. It
 // shares no code with the drill's own checker. The exit status is 1 unless every account is proven
 // linearizable, and 2 if the history is empty or malformed.
 package main

@@ -4,7 +4,7 @@
 //! - On masters: `leader_kill`, `framework_failover`, `replace_members`, `quiet_leader`,
 //!   `masters_wiped`, `large_state`, `dropped_packets`, `storm::degraded`
 //! - On agents: `agent_kill`, `agent_reboot`, `agent_partition`, `stale_checkpoint`, `lost_answers`
-//! - On both: `disk_full`, `storm` with `power_loss`, `service_failover`, `volume_move`,
+//! - On both: `storm` with `power_loss` and `disk_full`, `service_failover`, `volume_move`,
 //!   `machine_loss`
 //! - On any cluster, through its API: `live`
 //! - Shared: `workload` (calls), `fixture` (setup and checks), `links` (virtual network), `outcome`
@@ -14,7 +14,6 @@ pub mod agent_kill;
 pub mod agent_partition;
 pub mod agent_reboot;
 mod cleanup;
-pub mod disk_full;
 pub mod dropped_packets;
 pub mod fixture;
 pub mod framework_failover;

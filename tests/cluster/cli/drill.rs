@@ -91,7 +91,7 @@ async fn drills_on_agents_find_nothing() {
         ("agent-partition", "10"),
         ("stale-checkpoint", "4"),
         ("masters-wiped", "2"),
-        ("disk-full", "8"),
+        ("disk-full", "5"),
     ] {
         let output = holdfast(&["drill", drill, "--rounds", rounds, "--dir", dir]);
         let table = String::from_utf8_lossy(&output.stdout);
@@ -150,10 +150,25 @@ async fn degraded_reports_a_pause_and_skips_faults_without_tools() {
     let [case] = report["cases"].as_array().unwrap().as_slice() else { panic!("{report}") };
     assert!(case["fault"] == "blocked-log" && case["resumed"] == true, "{report}");
     assert!(case["pause_ms"].is_u64() && case["elections"].is_u64(), "{report}");
+    assert!(case["expected"] == "resume" && report["worst"] == *case, "{report}");
     for reason in ["hung-disk: needs strace", "lossy: needs root"] {
         assert!(report["skipped"].to_string().contains(reason), "{report}");
     }
     assert_eq!(dev.read("/api/v1/reservations").await, Value::Array(Vec::new()));
+}
+
+/// Every pause exceeds a limit of zero.
+#[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
+async fn degraded_fails_on_a_miss_with_max_gap() {
+    let dev = DevCluster::start(3, 1);
+    let flags = ["--faults=blocked-log", "--on=follower", "--max-gap=0ms", "--dir"];
+    let output = command(&["drill", "degraded"]).args(flags).arg(dev.dir()).output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{stdout}{}", stderr_of(&output));
+    assert!(stdout.starts_with("worst pause: "), "{stdout}");
+    assert!(stdout.contains("violation: blocked-log on follower: the pause was "), "{stdout}");
+    assert!(stdout.contains("1 case, 1 missed, "), "{stdout}");
 }
 
 #[tokio::test]

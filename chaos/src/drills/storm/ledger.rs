@@ -120,6 +120,7 @@ impl Ledger {
             record: fixture.record.clone(),
             epoch: self.epoch,
             phase: watch::Sender::new(Phase::Paused),
+            additions: Mutex::default(),
             violations: Mutex::new(Vec::new()),
         }))
     }

@@ -10,9 +10,10 @@
 //! - `final_checks.rs`: checks of lists, metrics and logs
 //! - `export.rs`: the history as a file
 //! - `power_loss.rs`: the drill `power-loss`, with the same workload and checks
-//! - `degraded/`: the drill `degraded`, likewise
+//! - `degraded/`, `disk_full/`: the drills `degraded` and `disk-full`, likewise
 
 pub mod degraded;
+pub mod disk_full;
 mod export;
 mod fault;
 mod final_checks;
@@ -41,6 +42,7 @@ use crate::client::wait;
 use crate::cluster::Member;
 use crate::cluster::network::Network;
 use crate::report::count;
+use crate::report::record::Counts;
 use crate::report::record::invariant::Invariant;
 
 /// Slots on each agent, with volumes that outlive many rounds.
@@ -171,6 +173,22 @@ async fn send_slot_steps(fixture: &mut Fixture) -> anyhow::Result<()> {
     }
     let burst = fixture.send().await?;
     fixture.collect(burst).await
+}
+
+/// Waits until the workers have raised a count by `more`.
+async fn wait_for_more(
+    fixture: &Fixture,
+    kind: &str,
+    more: u32,
+    count: fn(Counts) -> u32,
+) -> anyhow::Result<()> {
+    let current = || count(fixture.record.snapshot().totals());
+    let start = current();
+    wait::until(&format!("{more} {kind} succeed"), DEADLINE, async || {
+        let done = current() - start;
+        if done >= more { Ok(()) } else { Err(format!("only {done}")) }
+    })
+    .await
 }
 
 fn spawn_workers(

@@ -13,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::export::HistoryFile;
-use super::{FaultMix, Load, check_exits, send_slot_steps};
+use super::{FaultMix, Load, check_exits, send_slot_steps, wait_for_more};
 use crate::check::slots::verdict::Failures;
 use crate::client::wait;
 use crate::cluster::loop_disk::{FileSystem, LoopDisk};
@@ -22,7 +22,6 @@ use crate::cluster::{Cluster, Member};
 use crate::drills::fixture::{DEADLINE, Fixture, Options};
 use crate::drills::links::kill_all;
 use crate::drills::outcome::{Report, Round};
-use crate::report::record::Counts;
 
 /// Approximate duration of a round.
 pub(crate) const ROUND_TIME: Duration = Duration::from_secs(5);
@@ -95,22 +94,6 @@ async fn run_round(
         done.target = names.join(", ");
     }
     Ok(done)
-}
-
-/// Waits until the workers have raised a count by `more`.
-async fn wait_for_more(
-    fixture: &Fixture,
-    kind: &str,
-    more: u32,
-    count: fn(Counts) -> u32,
-) -> anyhow::Result<()> {
-    let current = || count(fixture.record.snapshot().totals());
-    let start = current();
-    wait::until(&format!("{more} {kind} succeed"), DEADLINE, async || {
-        let done = current() - start;
-        if done >= more { Ok(()) } else { Err(format!("only {done}")) }
-    })
-    .await
 }
 
 /// Chooses all, most and one of the hosts in turn. Every other single host is the leader. All come

@@ -34,7 +34,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// table or a disk is full.
 const NO_AGENT: &str = "No agent found with specified ID";
 const TOO_MANY_KEYS: u16 = 429;
-const DISK_FULL: u16 = 507;
+pub(super) const DISK_FULL: u16 = 507;
 
 /// The idempotency key budget. Below feature level 10, masters keep 20,000 keys per principal for
 /// an hour, which must last for all drills of a campaign.
@@ -100,8 +100,32 @@ pub(super) struct StormState {
     pub(super) record: Record,
     pub(super) epoch: Instant,
     pub(super) phase: watch::Sender<Phase>,
+    pub(super) additions: Mutex<Additions>,
     /// Violations that workers detected directly.
     pub(super) violations: Mutex<Vec<String>>,
+}
+
+/// The answers to calls that add data, which full disks may refuse.
+#[derive(Debug, Default)]
+pub(super) struct Additions {
+    pub(super) accepted: u32,
+    /// The number that got 507.
+    pub(super) without_space: u32,
+    /// The latest time at which an accepted one was first sent.
+    pub(super) last_sent: Option<Duration>,
+}
+
+impl Additions {
+    fn count(&mut self, outcome: &Outcome, sent: Duration) {
+        match outcome {
+            Outcome::Accepted => {
+                self.accepted += 1;
+                self.last_sent = self.last_sent.max(Some(sent));
+            }
+            Outcome::Refused { status: DISK_FULL, .. } => self.without_space += 1,
+            Outcome::Refused { .. } | Outcome::NotExecuted { .. } | Outcome::Unknown { .. } => {}
+        }
+    }
 }
 
 /// One call, with its result on each account that it touched.
@@ -131,7 +155,7 @@ impl StormState {
         phase.wait_for(|it| *it != Phase::Paused).await.is_ok_and(|it| *it == Phase::Running)
     }
 
-    fn now(&self) -> Duration {
+    pub(super) fn now(&self) -> Duration {
         self.epoch.elapsed()
     }
 
@@ -247,6 +271,9 @@ impl Worker {
             let reply = client.send_with_reply(&self.target, path, key.as_deref(), &body).await;
             let ended = self.state.now();
             let begun = unknown_since.unwrap_or(sent);
+            if batch.iter().any(|(_, ops)| adds_data(ops)) {
+                self.state.additions.lock().count(&reply.outcome, begun);
+            }
             let result = match &reply.outcome {
                 Outcome::Accepted => WriteResult::Accepted,
                 Outcome::Refused { status, text } if is_inconclusive(*status, text) => {
@@ -357,6 +384,12 @@ impl Worker {
 /// Returns whether an account's state can invalidate these operations; RESERVE always fits.
 fn depends_on_state(ops: &[AccountOp]) -> bool {
     ops.iter().any(|op| !matches!(op, AccountOp::Reserve(_)))
+}
+
+fn adds_data(ops: &[AccountOp]) -> bool {
+    ops.iter().any(|op| {
+        matches!(op, AccountOp::Reserve(_) | AccountOp::Create { .. } | AccountOp::Grow { .. })
+    })
 }
 
 fn is_inconclusive(status: u16, text: &str) -> bool {

@@ -82,6 +82,12 @@ impl Run {
         self.drills.iter().map(|drill| drill.summary.operations).sum()
     }
 
+    /// Returns false if all drills measure their own pauses. The outages count any client's calls,
+    /// so they would contradict those pauses.
+    fn shows_outages(&self) -> bool {
+        self.drills.iter().any(|it| it.summary.pauses.is_empty())
+    }
+
     /// Renders the HTML page.
     #[must_use]
     pub fn to_html(&self) -> String {
@@ -129,7 +135,9 @@ impl Run {
             tables::totals(page, self)?;
             timeline::draw(page, self)?;
             tables::invariants(page, self)?;
-            tables::faults(page, &self.recording)?;
+            if self.shows_outages() {
+                tables::faults(page, &self.recording)?;
+            }
             tables::drills(page, &self.drills)?;
         }
         write!(

@@ -60,8 +60,7 @@ pub(super) fn totals(page: &mut String, run: &Run) -> fmt::Result {
     let number = |count: u32| format_count(usize::try_from(count).unwrap_or(usize::MAX));
     let outage = |gap: Option<&Duration>| gap.map_or("none".to_owned(), |it| format_duration(*it));
     let mut all = Vec::new();
-    // The pauses of such a drill are above, and a second measurement of them would differ.
-    if run.drills.iter().any(|it| it.summary.pauses.is_empty()) {
+    if run.shows_outages() {
         all.push(("longest outage", outage(gaps.last())));
         all.push(("median outage", outage(gaps.get(gaps.len() / 2))));
     }

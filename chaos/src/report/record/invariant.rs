@@ -31,6 +31,8 @@ pub enum Invariant {
     Heals,
     /// Writes resume during a fault that a majority survives.
     MajorityWrites,
+    /// Full disks stop only the calls that add data.
+    FullDisks,
     /// A failover restarts no instance.
     NoRestarts,
     /// No process exits unexpectedly.
@@ -41,7 +43,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Linearizable,
         Self::TransfersAtomic,
         Self::IdempotentKeys,
@@ -56,6 +58,7 @@ impl Invariant {
         Self::CountersMonotonic,
         Self::Heals,
         Self::MajorityWrites,
+        Self::FullDisks,
         Self::NoRestarts,
         Self::NoCrashes,
         Self::NoErrors,
@@ -83,6 +86,7 @@ impl Invariant {
             Self::CountersMonotonic => "No counter decreases while its process runs",
             Self::Heals => "The cluster recovers by itself once the faults end",
             Self::MajorityWrites => "The cluster takes writes whenever a majority can",
+            Self::FullDisks => "Full disks stop only the calls that add data",
             Self::NoRestarts => "A failover restarts no instance of a service",
             Self::NoCrashes => "No process exits unexpectedly",
             Self::NoErrors => "No process logs an error",
@@ -123,6 +127,10 @@ impl Invariant {
                  without manual intervention."
             }
             Self::MajorityWrites => "One check is one fault that lasts until writes resume.",
+            Self::FullDisks => {
+                "Those calls get 507 if no majority has space. One check is one set of full disks, \
+                 with a restart on one of them."
+            }
             Self::NoRestarts => "One check is one running instance after one failover.",
             Self::NoCrashes => "A service manager's restart would hide such a crash.",
             Self::NoErrors => "An ERROR line means that an operator must act.",
