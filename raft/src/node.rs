@@ -25,7 +25,7 @@ use crate::apply::reads::{ReadBarrier, not_leader_error};
 use crate::apply::state_machine::StateMachine;
 use crate::config::NodeConfig;
 use crate::error::{ClusterIdError, ProposeError};
-use crate::health::disk_reserve::DiskReserve;
+use crate::health::disk_reserve::{CHECK_INTERVAL, DiskReserve, lacks_space};
 use crate::health::divergence::ReplicaDigests;
 use crate::leadership::backoff::Backoff;
 use crate::leadership::failover::FailoverCounters;
@@ -75,6 +75,8 @@ pub(crate) struct Inner<M: Machine> {
     pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) disk_reserve: Arc<DiskReserve>,
+    /// The term and time at which [`Node::is_out_of_space`] first missed a voter's answer.
+    pub(crate) space_asked: Mutex<Option<(u64, Instant)>>,
     pub(crate) audit_log: AuditLog,
     pub(crate) download: Arc<SnapshotDownload>,
     pub(crate) closing: CancellationToken,
@@ -232,14 +234,28 @@ impl<M: Machine> Node<M> {
         self.inner.audit_log.verify(upto).await
     }
 
-    /// Returns whether the disk is full and no voter with free space can take over. In that case
-    /// only commands that free space should be proposed. If another voter can take over, this node
-    /// is about to transfer leadership and its disk reserve covers the writes until then.
+    /// Returns whether this node leads, and its commits need a voter whose disk is full. Commands
+    /// that add data must not be proposed then, because they would use up that voter's reserve. A
+    /// voter that has reported nothing counts as having space, as long as it answers.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
-        let Inner { raft, handshake, config, disk_reserve, .. } = &*self.inner;
-        disk_reserve.is_full()
-            && !handover::has_successor_with_space(raft, handshake, config.election_timeout_max())
+        let Inner { raft, handshake, config, disk_reserve, space_asked, .. } = &*self.inner;
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let Some(last_acks) = &metrics.heartbeat else { return false };
+        let is_own = |id| id == config.id.0;
+        let is_full = |id| if is_own(id) { disk_reserve.is_full() } else { handshake.is_full(id) };
+        let silence = |id| match last_acks.get(&id).copied().flatten() {
+            Some(at) => at.elapsed(),
+            // A new leader, often the successor of a full one, has heard from nobody yet.
+            None => {
+                let mut asked = space_asked.lock();
+                asked.take_if(|(term, _)| *term != metrics.current_term);
+                asked.get_or_insert((metrics.current_term, Instant::now())).1.elapsed()
+            }
+        };
+        let answers = |id| is_own(id) || silence(id) < config.election_timeout_max() * 2;
+        lacks_space(metrics.membership_config.membership().get_joint_config(), is_full, answers)
     }
 
     /// Modifies this replica's state outside the log, as a memory fault would. For tests of
@@ -392,10 +408,22 @@ impl<M: Machine> Node<M> {
     /// Builds a snapshot now and waits until it is durable.
     ///
     /// # Errors
-    /// `Stopped`, `NotLeader` in quarantine.
+    /// `Stopped`, `NotLeader` in quarantine, or `DiskFull`. After that, the build goes on.
     pub async fn build_snapshot(&self) -> Result<LogIndex, ProposeError> {
         let inner = &self.inner;
-        builder::build(&inner.raft, &inner.state, inner.config.heartbeat).await
+        let lack_of_space = async {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                if inner.disk_reserve.disk.is_behind() {
+                    return Err(ProposeError::DiskFull);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            built = builder::build(&inner.raft, &inner.state, inner.config.heartbeat) => built,
+            failed = lack_of_space => failed,
+        }
     }
 
     /// Returns the active feature level, without waiting for the apply lock.

@@ -57,8 +57,12 @@ pub fn rehearse(config: Config) -> BoxFuture<'static, Result<(), RehearsalError>
         let handle = Handle::start(node.clone(), leader);
         let limit = LEAD_TIMEOUT + 2 * config.election_timeout;
         let result = timeout(limit, await_lead(&handle, &fatal)).await;
+        let is_disk_full = node.status().is_disk_full;
         handle.shutdown().await;
         node.shutdown().await;
+        if result.is_err() && is_disk_full {
+            return Err(RehearsalError::Storage("the disk is full".to_owned()));
+        }
         result.map_err(|_| RehearsalError::State(format!("gave up after {limit:?}")))?
     })
 }

@@ -1,31 +1,44 @@
-//! Monitors free disk space and keeps a reserve in a preallocated file, which is deleted when the
-//! disk fills up. The reserve lets a master with a full disk transfer leadership and still commit
-//! commands that free space.
+//! Decides whether the local disk is full, and whether the cluster has run out of space.
+//!
+//! A master's reserve is its journal, whose blocks no other file can take. While the database
+//! cannot be written (see `adapter/env/deferring.rs`), at least one segment is left for votes and
+//! entries. So that it lasts, the leader adds no data once a commit depends on a full disk.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::adapter::env::deferring::DeferringDisk;
 use crate::adapter::env::{Disk, Executor};
+use crate::adapter::types::is_quorum;
 
-/// Name of the reserve file.
-const FILE: &str = "headroom";
-/// Size of the reserve file.
-const RESERVE_BYTES: u64 = 2 << 20;
+/// The file in which releases up to 0.6 keep their reserve. They create it again if they return.
+const FORMER_FILE: &str = "headroom";
 /// The disk counts as full below this many free bytes.
 const FULL_BYTES: u64 = 1 << 20;
-/// The disk stops counting as full at this many free bytes in addition to the reserve.
-const FREE_BYTES: u64 = 2 << 20;
+/// The disk stops counting as full at this many free bytes.
+const FREE_BYTES: u64 = 4 << 20;
 /// Interval between checks.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Tracks whether the local disk is full and manages the reserve file.
+/// Returns whether every commit needs a voter whose disk is full. `configs` has the voters, twice
+/// during a change. Without a full disk, silent voters are not a lack of space.
+pub(crate) fn lacks_space(
+    configs: &[BTreeSet<u64>],
+    is_full: impl Fn(u64) -> bool,
+    answers: impl Fn(u64) -> bool,
+) -> bool {
+    configs.iter().flatten().any(|id| is_full(*id))
+        && !is_quorum(configs, |id| !is_full(id) && answers(id))
+}
+
+/// Tracks whether the local disk is full, and repeats the writes that have failed on it.
 pub(crate) struct DiskReserve {
-    path: PathBuf,
     dir: PathBuf,
-    disk: Arc<dyn Disk>,
+    pub(crate) disk: Arc<DeferringDisk>,
     is_full: AtomicBool,
 }
 
@@ -37,49 +50,44 @@ impl fmt::Debug for DiskReserve {
 
 impl DiskReserve {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Self {
-        Self { path: dir.join(FILE), dir, disk, is_full: AtomicBool::new(false) }
+        Self { dir, disk: Arc::new(DeferringDisk::new(disk)), is_full: AtomicBool::new(false) }
     }
 
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Acquire)
     }
 
-    /// Checks the free space and creates or releases the reserve. Also runs before the first write
-    /// at startup, which may need the reserve.
-    pub(crate) fn check(&self) {
-        let free = match self.disk.free_bytes(&self.dir) {
-            Ok(Some(free)) => free,
-            Ok(None) => return,
-            Err(error) => {
-                tracing::debug!(%error, "cannot determine the free disk space");
-                return;
-            }
-        };
-        let has_reserve = self.disk.has_content(&self.path).unwrap_or(false);
-        let needed = if has_reserve { FREE_BYTES } else { FREE_BYTES + RESERVE_BYTES };
-        if free < FULL_BYTES {
-            self.mark_full(free, has_reserve);
-        } else if free >= needed {
-            if !has_reserve && let Err(error) = self.disk.reserve(&self.path, RESERVE_BYTES) {
-                tracing::debug!(%error, "cannot create the disk reserve file");
-            }
-            if self.is_full.swap(false, Ordering::AcqRel) {
-                tracing::info!(free, "the disk has free space again: this master may lead");
-            }
+    /// Removes the reserve file of an earlier release, which nothing else would free.
+    pub(crate) fn remove_former_file(&self) {
+        let path = self.dir.join(FORMER_FILE);
+        if self.disk.has_content(&path).unwrap_or(false)
+            && let Err(error) = self.disk.remove(&path)
+        {
+            tracing::warn!(%error, file = %path.display(), "cannot remove an unused file");
         }
     }
 
-    fn mark_full(&self, free: u64, has_reserve: bool) {
-        if !self.is_full.swap(true, Ordering::AcqRel) {
-            tracing::error!(
+    /// Repeats the failed writes, and checks the free space. A failed write counts whatever the
+    /// file system reports, because that leaves out quotas.
+    pub(crate) fn check(&self) {
+        let has_failed_write = self.disk.retry();
+        let free = self.disk.free_bytes(&self.dir).unwrap_or_else(|error| {
+            tracing::debug!(%error, "cannot determine the free disk space");
+            None
+        });
+        let needed = if self.is_full() { FREE_BYTES } else { FULL_BYTES };
+        let is_full = has_failed_write || free.is_some_and(|free| free < needed);
+        match (self.is_full.swap(is_full, Ordering::AcqRel), is_full) {
+            (false, true) => tracing::error!(
                 free,
                 dir = %self.dir.display(),
-                "the disk is full: this master leads only if no other can, and rejects writes \
-                 that need space"
-            );
-        }
-        if has_reserve && let Err(error) = self.disk.remove(&self.path) {
-            tracing::warn!(%error, "cannot remove the disk reserve file");
+                "the disk is full: this master leads only if no other can, and falls behind once \
+                 its journal is used up"
+            ),
+            (true, false) => {
+                tracing::info!(free, "the disk has free space again: this master may lead");
+            }
+            (false, false) | (true, true) => {}
         }
     }
 
@@ -116,8 +124,36 @@ mod tests {
     async fn a_hung_check_takes_one_job_of_the_executor() {
         let (dir, executor) = (tempfile::tempdir().unwrap(), Arc::<Hung>::default());
         let reserve = Arc::new(DiskReserve::new(Arc::new(OsDisk), dir.path().into()));
-        let watching = reserve.clone().watch(executor.clone());
+        let watching = reserve.watch(executor.clone());
         tokio::time::timeout(CHECK_INTERVAL * 10, watching).await.unwrap_err();
-        assert_eq!((executor.0.lock().len(), reserve.path.exists()), (1, false));
+        assert_eq!(executor.0.lock().len(), 1);
+    }
+
+    #[test]
+    fn space_is_lacking_once_a_commit_needs_a_full_disk() {
+        // Each row has the voters, the full disks, the silent masters and the verdict.
+        let rows = [
+            ("1", "", "", false),
+            ("1", "1", "", true),
+            ("12", "2", "", true),
+            ("123", "1", "", false),
+            ("123", "3", "3", false),
+            ("123", "34", "", false),
+            ("123", "", "23", false),
+            ("123", "23", "", true),
+            ("123", "2", "3", true),
+            ("12345", "45", "", false),
+            ("12345", "345", "", true),
+            ("123 345", "14", "", false),
+            ("123 345", "45", "", true),
+        ];
+        let ids =
+            |text: &str| -> BTreeSet<u64> { text.bytes().map(|it| u64::from(it - b'0')).collect() };
+        for row @ (voters, full, silent, expected) in rows {
+            let configs: Vec<_> = voters.split(' ').map(ids).collect();
+            let (full, silent) = (ids(full), ids(silent));
+            let found = lacks_space(&configs, |id| full.contains(&id), |id| !silent.contains(&id));
+            assert_eq!(found, expected, "{row:?}");
+        }
     }
 }

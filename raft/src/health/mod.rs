@@ -1,7 +1,7 @@
 //! Detects local faults and keeps an unhealthy node from leading.
 //!
 //! - `monitor/`: finds stalls, and gives up leadership if another voter would do better
-//! - `disk_reserve.rs`: detects a full disk and keeps some space in reserve
+//! - `disk_reserve.rs`: detects a full disk, and a cluster that is out of space
 //! - `divergence/`: compares the members' state digests and repairs a diverged replica
 //! - `quarantine.rs`: persists that the local state has diverged
 

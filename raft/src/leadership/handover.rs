@@ -10,6 +10,7 @@ use openraft::{Instant as _, RaftState};
 use tokio::sync::oneshot;
 
 use crate::adapter::types::{LogId, Raft, Types, Vote};
+use crate::leadership::LeaderContact;
 use crate::machine::Machine;
 use crate::membership::peers::Members;
 use crate::network::Handshake;
@@ -41,6 +42,7 @@ pub(crate) fn best_successor<M: Machine>(
 pub(crate) fn has_successor_with_space<M: Machine>(
     raft: &Raft<M>,
     handshake: &Handshake,
+    leader_contact: &LeaderContact,
     timeout: Duration,
 ) -> bool {
     let metrics = raft.metrics();
@@ -53,8 +55,9 @@ pub(crate) fn has_successor_with_space<M: Machine>(
                 && !handshake.is_full(id)
                 && !handshake.is_degraded(id)
         }),
-        // A follower cannot tell which peers respond, so it defers as long as there is a leader.
-        None => metrics.current_leader.is_some(),
+        // A follower cannot tell which peers respond, so it lets them try first. It must not wait
+        // longer: they may be full too, or lack some of its entries.
+        None => leader_contact.last().is_some_and(|at| at.elapsed() < timeout * 2),
     }
 }
 

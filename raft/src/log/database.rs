@@ -12,9 +12,6 @@ use crate::adapter::codec::DecodeError;
 use crate::adapter::env::{Disk, File, OpenError};
 use crate::error::StartError;
 
-/// Size of redb's page cache. The log and the state cache hot data themselves, and redb's default
-/// is a gigabyte.
-const CACHE_BYTES: usize = 4 << 20;
 /// A redb file does not shrink while a single page at its end is in use. It is compacted at startup
 /// if it exceeds both this size and `COMPACT_MIN_RATIO` times its contents.
 const COMPACT_MIN_BYTES: u64 = 256 << 20;
@@ -76,7 +73,7 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
     }
     let open_checked = |file| {
         Builder::new()
-            .set_cache_size(CACHE_BYTES)
+            .set_cache_size(disk.page_cache_bytes())
             .set_check_integrity_on_open(true)
             .create_with_backend(Backend::new(file))
             .map_err(|error| to_start_error(path, error))

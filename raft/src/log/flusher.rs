@@ -2,12 +2,13 @@
 //! before a journal segment is reused, or on request.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use redb::Durability;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::adapter::env::{Disk, FatalHook};
+use crate::adapter::env::{BoxFuture, Disk, FatalHook};
 use crate::error::FatalError;
 use crate::log::journal::{JournalCheckpoint, Record};
 use crate::log::rows::Rows;
@@ -33,12 +34,29 @@ pub(crate) enum AfterFlush {
     Close(oneshot::Sender<io::Result<()>>),
 }
 
+/// A segment that is released for its next generation.
+pub(crate) struct FreeSegment {
+    pub(crate) generation: u64,
+    /// Completes once the segment's contents and that generation are durable in the database, which
+    /// a full disk delays. The segment must not be overwritten before.
+    pub(crate) stored: BoxFuture<'static, io::Result<()>>,
+}
+
+impl FreeSegment {
+    /// Returns a segment whose generation is durable already.
+    pub(crate) fn now(generation: u64) -> Self {
+        Self { generation, stored: Box::pin(async { Ok(()) }) }
+    }
+}
+
 pub(crate) struct Flusher {
     pub(crate) rows: Arc<Rows>,
+    /// Path of the database.
+    pub(crate) path: PathBuf,
     pub(crate) checkpoint: JournalCheckpoint,
     pub(crate) requests: mpsc::UnboundedReceiver<FlushRequest>,
-    /// Sends the new generation of each released segment to the writer.
-    pub(crate) recycled: mpsc::UnboundedSender<u64>,
+    /// Sends each released segment to the writer.
+    pub(crate) recycled: mpsc::UnboundedSender<FreeSegment>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) fatal: Arc<dyn FatalHook>,
 }
@@ -87,7 +105,9 @@ impl Flusher {
         match after_flush {
             AfterFlush::Nothing => {}
             AfterFlush::Recycle { slot } => {
-                _ = self.recycled.send(self.checkpoint.generations[slot]);
+                let generation = self.checkpoint.generations[slot];
+                let stored = self.disk.written(&self.path);
+                drop(self.recycled.send(FreeSegment { generation, stored }));
             }
             AfterFlush::Sync(done) => drop(done.send(())),
             AfterFlush::Close(closed) => return Ok(Some(closed)),

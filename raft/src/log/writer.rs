@@ -1,5 +1,6 @@
 //! The log's only writer. It takes all queued changes, writes them to the journal as one group,
-//! syncs once, and only then acknowledges them.
+//! syncs once, and only then acknowledges them. Once a full disk has used up the journal, it waits
+//! for space, which to the rest of the node looks like a hung disk.
 
 use std::io;
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::adapter::env::deferring::{is_abandoned, is_out_of_space};
 use crate::adapter::env::{Disk, FatalHook};
 use crate::adapter::types::Types;
 use crate::error::FatalError;
-use crate::log::flusher::{AfterFlush, FlushRequest};
+use crate::log::flusher::{AfterFlush, FlushRequest, FreeSegment};
 use crate::log::journal::{Journal, Record};
 use crate::log::times::CommitTimes;
 use crate::machine::Machine;
@@ -82,8 +84,8 @@ pub(crate) struct Writer<M: Machine> {
     pub(crate) fatal: Arc<dyn FatalHook>,
     pub(crate) times: Arc<Mutex<CommitTimes>>,
     pub(crate) flusher: mpsc::UnboundedSender<FlushRequest>,
-    /// Receives the new generation of each segment that is free for reuse.
-    pub(crate) recycled: mpsc::UnboundedReceiver<u64>,
+    /// Receives each segment that is free for reuse.
+    pub(crate) recycled: mpsc::UnboundedReceiver<FreeSegment>,
     pub(crate) pending: PendingChanges,
     pub(crate) unflushed: Unflushed,
 }
@@ -177,7 +179,9 @@ impl<M: Machine> Writer<M> {
         }
         let result = self.write(required).await;
         self.times.lock().record(started.elapsed());
-        if let Err(error) = &result {
+        if let Err(error) = &result
+            && !is_abandoned(error)
+        {
             // Report first: the production hook exits before any caller sees the error.
             self.fatal.fatal(&FatalError::Log(clone_error(error)));
         }
@@ -191,7 +195,15 @@ impl<M: Machine> Writer<M> {
         if !self.journal.stage(&records) {
             self.rotate_segment().await?;
         }
-        self.journal.commit()?;
+        while let Err(error) = self.journal.commit() {
+            // An oversized group grows its segment, and a copy-on-write file system needs new
+            // blocks for any group.
+            if !is_out_of_space(&error) {
+                return Err(error);
+            }
+            self.disk.wait_for_space().await?;
+            self.journal.stage(&records);
+        }
         self.unflushed.add(records);
         if required == RequiredSync::Database {
             let (done, synced) = oneshot::channel();
@@ -206,7 +218,8 @@ impl<M: Machine> Writer<M> {
     /// Switches to the other segment, once its previous contents are durable in the database.
     async fn rotate_segment(&mut self) -> io::Result<()> {
         self.request_flush(AfterFlush::Recycle { slot: self.journal.slot() })?;
-        let generation = self.recycled.recv().await.ok_or_else(stopped)?;
+        let FreeSegment { generation, stored } = self.recycled.recv().await.ok_or_else(stopped)?;
+        stored.await?;
         self.journal.rotate(generation);
         Ok(())
     }

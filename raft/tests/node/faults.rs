@@ -22,7 +22,14 @@ async fn start(disk: &SimDisk, fatal: &Recorder) -> Result<Node<Register>, Start
         executor: Arc::new(TaskExecutor),
         fatal: Arc::new(fatal.clone()),
     };
-    let config = NodeConfig {
+    // Small enough that a few groups fill a segment.
+    let limits = Limits { kept_entries: 1, journal_bytes: 5 << 10, ..Limits::default() };
+    Node::start_in(config(limits), environment).await
+}
+
+/// Returns the settings of a cluster's only node, for a simulated disk.
+pub(crate) fn config(limits: Limits) -> NodeConfig {
+    NodeConfig {
         id: MasterId(1),
         peers: BTreeMap::from([(MasterId(1), "127.0.0.1:1".to_owned())]),
         listen: "127.0.0.1:0".to_owned(),
@@ -31,10 +38,8 @@ async fn start(disk: &SimDisk, fatal: &Recorder) -> Result<Node<Register>, Start
         advertise: "public:1".to_owned(),
         heartbeat: NodeConfig::HEARTBEAT,
         election_timeout: NodeConfig::ELECTION_TIMEOUT,
-        // Small enough that a few groups fill a segment.
-        limits: Limits { kept_entries: 1, journal_bytes: 5 << 10, ..Limits::default() },
-    };
-    Node::start_in(config, environment).await
+        limits,
+    }
 }
 
 async fn wait_until_leader(node: &Node<Register>) -> bool {

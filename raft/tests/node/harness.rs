@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::adapter::env::{OsDisk, OsNetwork};
+use raft::adapter::env::{Disk, OsDisk, OsNetwork};
 use raft::{Environment, FailoverCounts, Leadership, Limits, Node, NodeConfig, StartError, Status};
+use raft_test_support::disk::SimDisk;
 use raft_test_support::faulty::{Faults, FaultyNetwork};
 use raft_test_support::recorder::Recorder;
 use raft_test_support::register::{Register, put};
@@ -28,6 +29,8 @@ pub(crate) struct Cluster {
     runtimes: BTreeMap<u64, Runtime>,
     fatal: BTreeMap<u64, Recorder>,
     pub(crate) gates: BTreeMap<u64, Arc<Gate>>,
+    /// The nodes that use a simulated disk instead of their directory.
+    pub(crate) disks: BTreeMap<u64, SimDisk>,
 }
 
 impl Drop for Cluster {
@@ -81,7 +84,17 @@ impl Cluster {
         let faults = (1..=size).map(|id| (id, Arc::default())).collect();
         let (nodes, runtimes) = (BTreeMap::new(), BTreeMap::new());
         let (fatal, gates) = (BTreeMap::new(), BTreeMap::new());
-        Self { dirs, addresses, limits, nodes, faults, runtimes, fatal, gates }
+        Self {
+            dirs,
+            addresses,
+            limits,
+            nodes,
+            faults,
+            runtimes,
+            fatal,
+            gates,
+            disks: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn config(&self, id: u64) -> NodeConfig {
@@ -141,7 +154,10 @@ impl Cluster {
         let fatal = Recorder::default();
         self.fatal.insert(id, fatal.clone());
         let gate = self.gates.entry(id).or_default().clone();
-        let disk = Arc::new(StallingDisk { disk: OsDisk, gate });
+        let disk: Arc<dyn Disk> = match self.disks.get(&id) {
+            Some(disk) => Arc::new(disk.clone()),
+            None => Arc::new(StallingDisk { disk: OsDisk, gate }),
+        };
         Environment { network, disk, fatal: Arc::new(fatal), ..Environment::os() }
     }
 

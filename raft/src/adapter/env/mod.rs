@@ -3,9 +3,11 @@
 //! `runtime.rs`.
 //!
 //! - `os.rs`: the operating system's implementations
+//! - `deferring.rs`: a disk that repeats the writes that have failed for lack of space
 //! - `tls.rs`: a network with mutual TLS
 //! - `permissions.rs`: file modes of the work directory
 
+pub(crate) mod deferring;
 mod os;
 pub(crate) mod permissions;
 mod tls;
@@ -26,6 +28,10 @@ use crate::error::FatalError;
 
 pub use self::os::{AbortProcess, OsDisk, OsNetwork, OsThreads};
 pub use self::tls::TlsNetwork;
+
+/// Size of redb's page cache. The log and the state cache hot data themselves, and redb's default
+/// is a gigabyte.
+pub const PAGE_CACHE_BYTES: usize = 4 << 20;
 
 /// A boxed future.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -145,12 +151,25 @@ pub trait Disk: Send + Sync + 'static {
     fn free_bytes(&self, _dir: &Path) -> io::Result<Option<u64>> {
         Ok(None)
     }
-    /// Preallocates a file of the given size, to keep that space in reserve.
+    /// Waits until the writes so far to the file `path`, or to all files in that directory, have
+    /// reached the disk. Only a disk that defers writes has to wait.
     ///
     /// # Errors
-    /// Any I/O error. A partly allocated file is removed.
-    fn reserve(&self, _path: &Path, _bytes: u64) -> io::Result<()> {
-        Ok(())
+    /// The error of a deferred write, or `Interrupted` if the node stops first.
+    fn written(&self, _path: &Path) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+    /// Waits until a write that has failed for lack of space is worth repeating.
+    ///
+    /// # Errors
+    /// `StorageFull` outside a running node, and `Interrupted` if the node stops first.
+    fn wait_for_space(&self) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(async { Err(io::ErrorKind::StorageFull.into()) })
+    }
+    /// Returns the size of each database's page cache. The log and the state cache hot data
+    /// themselves, and redb's default is a gigabyte.
+    fn page_cache_bytes(&self) -> usize {
+        4 << 20
     }
     /// Returns the delay to add before a commit. Zero for real disks; a simulated disk returns from
     /// its calls at once and reports its latency here.

@@ -167,6 +167,7 @@ impl<M: Machine> StateMachine<M> {
             Ok(AppliedState::new(machine, head.position))
         });
         let mut rebuilt = Box::new(built.await??);
+        self.wait_until_written().await?;
         loop {
             let upto = self.summary().index.0;
             let from = index_of(rebuilt.position.last).0 + 1;

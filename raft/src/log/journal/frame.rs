@@ -29,7 +29,7 @@ const VERSION: u32 = 1;
 const FILE_MAGIC: &[u8; 16] = b"holdfast journal";
 const FRAME_MAGIC: [u8; 4] = *b"HFjg";
 pub(super) const FRAME_HEADER_BYTES: usize = 40;
-const ALIGNMENT: usize = 8;
+pub(super) const ALIGNMENT: usize = 8;
 
 /// A frame's position, which its header checksum covers.
 #[derive(Debug, Clone, Copy)]

@@ -10,11 +10,13 @@
 //! - `record.rs`: the encoding of one change
 //! - `frame.rs`: the layout of a segment
 //! - `recovery.rs`: tells a torn write from corruption
+//! - `resume.rs`: continues the journal after a start on a full disk
 //! - `watermark.rs`: detects a segment that has lost its end
 
 mod frame;
 mod record;
 mod recovery;
+mod resume;
 mod watermark;
 
 use std::io;
@@ -25,6 +27,7 @@ use prost::Message;
 use proto::holdfast::raft as wire;
 
 use crate::adapter::codec::DecodeError;
+use crate::adapter::env::deferring::is_out_of_space;
 use crate::adapter::env::{Disk, File};
 use crate::adapter::{codec, runtime};
 use crate::error::StartError;
@@ -262,6 +265,12 @@ pub(crate) struct Tail {
     pub(crate) damage: Option<StartError>,
 }
 
+/// For the watermark and the seal, which a crash may lose too. A copy-on-write file system needs
+/// space even to overwrite them.
+fn skip_if_out_of_space(written: io::Result<()>) -> io::Result<()> {
+    written.or_else(|error| if is_out_of_space(&error) { Ok(()) } else { Err(error) })
+}
+
 fn write_empty(file: &dyn File, journal: u64, slot: usize, bytes: usize) -> io::Result<()> {
     file.set_len(0)?;
     file.write(0, &frame::header_block(journal, slot_number(slot)))?;
@@ -324,14 +333,24 @@ impl Journal {
         segments: Segments,
         checkpoint: &JournalCheckpoint,
     ) -> Result<Self, StartError> {
+        Self::at(disk, segments, checkpoint, 0, frame::HEADER_BLOCK_BYTES)
+    }
+
+    fn at(
+        disk: &dyn Disk,
+        segments: Segments,
+        checkpoint: &JournalCheckpoint,
+        slot: usize,
+        offset: usize,
+    ) -> Result<Self, StartError> {
         let path = watermark::path_of(&segments.log);
         let journal = Self {
             segments,
             watermark: open_file(disk, &path)?,
             id: checkpoint.journal,
-            slot: 0,
-            generation: checkpoint.generations[0],
-            offset: frame::HEADER_BLOCK_BYTES as u64,
+            slot,
+            generation: checkpoint.generations[slot],
+            offset: offset as u64,
             sequence: checkpoint.applied,
             group: Vec::new(),
         };
@@ -365,7 +384,7 @@ impl Journal {
         self.offset = frame::HEADER_BLOCK_BYTES as u64;
     }
 
-    /// Writes and syncs the staged group.
+    /// Writes and syncs the staged group. After a lack of space, it can be staged again.
     pub(crate) fn commit(&mut self) -> io::Result<()> {
         let (position, sequence) = (self.position(), self.sequence + 1);
         frame::finish(&mut self.group, position, sequence, Kind::Group);
@@ -380,7 +399,8 @@ impl Journal {
 
     fn write_watermark(&self) -> io::Result<()> {
         let (journal, generation, sequence) = (self.id, self.generation, self.sequence);
-        Watermark { journal, generation, sequence }.write(self.watermark.as_ref())
+        let watermark = Watermark { journal, generation, sequence };
+        skip_if_out_of_space(watermark.write(self.watermark.as_ref()))
     }
 
     /// Syncs the watermark, so that damage to the last group is detected after a power failure too.
@@ -402,7 +422,7 @@ impl Journal {
         if self.offset + self.group.len() as u64 > segment.len {
             return Ok(());
         }
-        segment.file.write(self.offset, &self.group)
+        skip_if_out_of_space(segment.file.write(self.offset, &self.group))
     }
 
     fn position(&self) -> FramePosition {

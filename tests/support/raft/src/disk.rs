@@ -1,15 +1,29 @@
 //! An in-memory disk that loses unsynced writes on a power failure and supports fault injection.
+//! Its files are sparse, so a write into a hole needs space, and a change of length does not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft::adapter::env::{Disk, File, OpenError};
+use raft::adapter::env::{Disk, File, OpenError, PAGE_CACHE_BYTES};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+
+/// The unit in which space is allocated.
+const BLOCK: usize = 4_096;
+
+/// The behaviour of another file that has filled a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Filler {
+    /// It keeps its size.
+    Idle,
+    /// It takes all space that is freed, at once.
+    Growing,
+}
 
 /// The disk of one host. It outlives the processes that use it.
 #[derive(Debug, Clone, Default)]
@@ -30,6 +44,46 @@ struct State {
     is_off: bool,
     latency: Option<StdRng>,
     commit_delay: Duration,
+    /// The size in blocks, or `None` if it is unlimited.
+    capacity: Option<usize>,
+    /// The blocks of the other file.
+    filled: usize,
+    /// The free blocks that a growing file leaves at most.
+    free_max: Option<usize>,
+    refused_writes: u64,
+    page_cache_bytes: Option<usize>,
+}
+
+impl State {
+    /// Returns the free blocks, after a growing file has taken its share.
+    fn free_blocks(&mut self) -> Option<usize> {
+        let capacity = self.capacity?;
+        let used: usize = self.files.values().map(|file| file.blocks.len()).sum();
+        let free = capacity.saturating_sub(used + self.filled);
+        let left = free.min(self.free_max.unwrap_or(free));
+        self.filled += free - left;
+        // A growing file also keeps what the others free later.
+        self.free_max = self.free_max.map(|_| left);
+        Some(left)
+    }
+
+    /// Allocates the blocks of a range in ascending order, while there is space. Returns the end of
+    /// the allocated part.
+    fn allocate(&mut self, path: &Path, bytes: Range<usize>) -> usize {
+        let mut free = self.free_blocks().unwrap_or(usize::MAX);
+        let file = self.files.get_mut(path).expect("opened files exist");
+        let mut end = bytes.end;
+        for block in bytes.start / BLOCK..bytes.end.div_ceil(BLOCK) {
+            if free == 0 && !file.blocks.contains(&block) {
+                end = bytes.start.max(block * BLOCK);
+                break;
+            }
+            free -= usize::from(file.blocks.insert(block));
+        }
+        self.free_max = self.free_max.map(|_| free);
+        self.refused_writes += u64::from(end < bytes.end);
+        end
+    }
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +91,20 @@ struct SimFile {
     durable: Vec<u8>,
     current: Vec<u8>,
     unsynced: Vec<Write>,
+    /// The numbers of the allocated blocks.
+    blocks: BTreeSet<usize>,
+}
+
+impl SimFile {
+    /// Returns a synced file without holes.
+    fn with_content(durable: Vec<u8>) -> Self {
+        let (current, blocks) = (durable.clone(), (0..durable.len().div_ceil(BLOCK)).collect());
+        Self { durable, current, unsynced: Vec::new(), blocks }
+    }
+
+    fn free_blocks_past_end(&mut self) {
+        self.blocks.split_off(&self.current.len().div_ceil(BLOCK));
+    }
 }
 
 #[derive(Debug)]
@@ -79,6 +147,54 @@ impl SimDisk {
     pub fn with_latency(self, seed: u64) -> Self {
         self.0.lock().latency = Some(StdRng::seed_from_u64(seed));
         self
+    }
+
+    /// Limits the size of the disk, which then reports its free space.
+    pub fn with_capacity(self, bytes: usize) -> Self {
+        self.0.lock().capacity = Some(bytes / BLOCK);
+        self
+    }
+
+    /// Sets the page cache of the databases. Damage to a cached page goes unnoticed.
+    pub fn with_page_cache(self, bytes: usize) -> Self {
+        self.0.lock().page_cache_bytes = Some(bytes);
+        self
+    }
+
+    /// Lets another file take all free space but `left` bytes. An unlimited disk gets 1 GiB first.
+    pub fn fill(&self, left: usize, filler: Filler) {
+        let mut state = self.0.lock();
+        state.capacity.get_or_insert((1 << 30) / BLOCK);
+        state.free_blocks();
+        state.free_max = Some(left / BLOCK);
+        state.free_blocks();
+        state.free_max.take_if(|_| filler == Filler::Idle);
+    }
+
+    /// Removes the file that has filled the disk.
+    pub fn free_space(&self) {
+        let mut state = self.0.lock();
+        (state.filled, state.free_max) = (0, None);
+    }
+
+    /// Returns the number of writes that have failed for lack of space.
+    pub fn refused_writes(&self) -> u64 {
+        self.0.lock().refused_writes
+    }
+
+    /// Returns what a read of a whole file would return, or nothing if there is no such file.
+    pub fn content(&self, path: &Path) -> Vec<u8> {
+        self.0.lock().files.get(path).map(|file| file.current.clone()).unwrap_or_default()
+    }
+
+    /// Flips the bits of `mask` in one stored byte. An unsynced write of that byte repairs it after
+    /// a power cut.
+    pub fn damage(&self, path: &Path, offset: usize, mask: u8) {
+        let mut state = self.0.lock();
+        let file = state.files.get_mut(path).expect("the damaged file exists");
+        for content in [&mut file.current, &mut file.durable] {
+            content.get_mut(offset).into_iter().for_each(|byte| *byte ^= mask);
+        }
     }
 
     /// Adds this much simulated time to each later commit.
@@ -149,10 +265,7 @@ impl SimDisk {
 
     /// Replaces all files with an earlier image. Open handles return errors.
     pub fn restore_image(&self, image: BTreeMap<PathBuf, Vec<u8>>) {
-        let file = |durable: Vec<u8>| {
-            let (current, unsynced) = (durable.clone(), Vec::new());
-            SimFile { durable, current, unsynced }
-        };
+        let file = SimFile::with_content;
         let mut state = self.0.lock();
         state.files = image.into_iter().map(|(path, durable)| (path, file(durable))).collect();
         state.epoch += 1;
@@ -162,9 +275,7 @@ impl SimDisk {
     pub fn copy(&self) -> Self {
         let copy = Self::default();
         for (path, SimFile { current, .. }) in &self.0.lock().files {
-            let (durable, current) = (current.clone(), current.clone());
-            let file = SimFile { durable, current, unsynced: Vec::new() };
-            copy.0.lock().files.insert(path.clone(), file);
+            copy.0.lock().files.insert(path.clone(), SimFile::with_content(current.clone()));
         }
         copy
     }
@@ -205,6 +316,12 @@ impl Disk for SimDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let removed = self.0.lock().files.remove(path);
         removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
+    }
+    fn free_bytes(&self, _: &Path) -> io::Result<Option<u64>> {
+        Ok(self.0.lock().free_blocks().map(|blocks| (blocks * BLOCK) as u64))
+    }
+    fn page_cache_bytes(&self) -> usize {
+        self.0.lock().page_cache_bytes.unwrap_or(PAGE_CACHE_BYTES)
     }
     fn latency(&self) -> Duration {
         let mut state = self.0.lock();
@@ -273,6 +390,7 @@ impl File for Handle {
         let length = usize::try_from(len).expect("files fit into memory");
         self.modify(|image| {
             image.current.resize(length, 0);
+            image.free_blocks_past_end();
             image.unsynced.push(Write::Length(length));
         })
     }
@@ -291,10 +409,16 @@ impl File for Handle {
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).expect("files fit into memory");
+        let range = offset..offset + data.len();
+        let end = self.with_state(|state, path| Ok(state.allocate(path, range.clone())))?;
+        // As on a real file system, the part that fits is written.
         self.modify(|image| {
-            let write = Write::Data { offset, bytes: data.to_vec() };
-            write.apply(&mut image.current);
-            image.unsynced.push(write);
-        })
+            if end > offset {
+                let write = Write::Data { offset, bytes: data[..end - offset].to_vec() };
+                write.apply(&mut image.current);
+                image.unsynced.push(write);
+            }
+        })?;
+        if end < range.end { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 }
