@@ -144,6 +144,11 @@ pub struct Survey {
 }
 
 impl Survey {
+    /// Returns whether a master has reported a full disk.
+    pub(crate) fn is_disk_full(&self, id: u64) -> bool {
+        self.servers().any(|it| it.id == id && it.disk_full)
+    }
+
     /// The answers of the masters that gave one.
     pub(crate) fn servers(&self) -> impl Iterator<Item = &Server> {
         self.masters.iter().filter_map(|master| master.response.as_deref().ok())

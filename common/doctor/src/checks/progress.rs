@@ -10,10 +10,14 @@ use crate::survey::Survey;
 const RESIGNATION_SECONDS: f64 = 600.0;
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
-    survey.fitness.iter().filter_map(|(id, own)| finding(*id, own)).collect()
+    survey
+        .fitness
+        .iter()
+        .filter_map(|(id, own)| finding(*id, own, survey.is_disk_full(*id)))
+        .collect()
 }
 
-fn finding(id: u64, own: &Fitness) -> Option<Finding> {
+fn finding(id: u64, own: &Fitness, is_disk_full: bool) -> Option<Finding> {
     let (severity, message, cause) = if let Some(stall) = &own.stall {
         let MasterStall { cause, message, seconds, .. } = stall;
         let message = format!("master {id} has been stalled for {seconds:.0} s: {message}");
@@ -26,7 +30,12 @@ fn finding(id: u64, own: &Fitness) -> Option<Finding> {
         let message = format!("master {id} gave way as leader {seconds:.0} s ago: {message}");
         (Severity::Note, message, cause.as_str())
     };
-    Some(Finding::new(severity, Kind::Master, Subject::Masters, message, manual(advice(cause))))
+    let advice = if is_disk_full && cause == "disk" {
+        "free space on the disk of its --work-dir, and it continues by itself"
+    } else {
+        advice(cause)
+    };
+    Some(Finding::new(severity, Kind::Master, Subject::Masters, message, manual(advice)))
 }
 
 fn advice(cause: &str) -> &'static str {

@@ -36,7 +36,9 @@ pub(crate) async fn save(app: &App, request: &ApiRequest) -> Result<Response, Ap
     // The read barrier ensures that the snapshot includes every write acknowledged before this
     // call.
     authorize_contents(app, request, &app.view(request, Consistency::Linearizable).await?.state)?;
-    let export = app.handle.export().await.map_err(|_| ApiError::NoLeader)?;
+    let export = app.handle.export().await.map_err(|error| {
+        if error == raft::ProposeError::DiskFull { ApiError::DiskFull } else { ApiError::NoLeader }
+    })?;
     // The export may include later writes.
     authorize_contents(app, request, &app.view(request, Consistency::Stale).await?.state)?;
     tracing::info!(index = export.index().0, "exporting a snapshot");

@@ -97,7 +97,7 @@ fn check(
         state.service(&command.name).map_or(Ok(()), old_clients::check_basic)?;
     }
     try_templates(app, request, state, document)?;
-    if app.handle.is_disk_full() { Err(ApiError::DiskFull) } else { Ok(command) }
+    Ok(command)
 }
 
 pub(super) fn try_templates(

@@ -44,9 +44,6 @@ pub(crate) async fn set(app: &App, request: &mut ApiRequest) -> Result<Response,
     rules::check_allowed(app, [&id.role])?;
     authorize(app, request, &id.role)?;
     app.check_level(level::SECRETS)?;
-    if app.handle.is_disk_full() {
-        return Err(ApiError::DiskFull);
-    }
     let view = app.view(request, Consistency::Linearizable).await?;
     authorize_users(app, request, &view.state, &id)?;
     let keys = app.keyring().await;

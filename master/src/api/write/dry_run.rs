@@ -35,6 +35,7 @@ pub(crate) async fn answer(
     request: &ApiRequest,
     proposed: &Request,
 ) -> Result<Response, ApiError> {
+    app.handle.preview_space(|| proposed.kind.clone())?;
     let outcome = app.handle.dry_run(proposed).await.map_err(|failure| match failure {
         ReadFailure::NotLeader => app.not_leader_error(request),
         ReadFailure::NoLeader => ApiError::NoLeader,

@@ -15,7 +15,7 @@ use schema::TransactionResponse;
 use tokio::time::Instant;
 
 use super::admission::AgentOperation;
-use super::{admission, disk_full, dry_run, force_destroy};
+use super::{admission, dry_run, force_destroy};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::render::unversioned::stored_info;
@@ -92,7 +92,6 @@ async fn execute_operation(
     admission::operation(app, request, options.run_mode, target).await?;
     force_destroy::check(app, request, std::slice::from_ref(target)).await?;
     let (agent_id, operation) = target;
-    disk_full::check(app, [operation])?;
     let proposed = || Request {
         caller: request.caller(options.key.clone()),
         if_versions: options.if_versions(agent_id),
@@ -191,7 +190,9 @@ pub(crate) async fn admit_declaration(
     declaration: &state::desired::Declaration,
 ) -> Result<(), ApiError> {
     admission::declaration(app, request, operations, declaration).await?;
-    check_limits(app, request, operations, declaration).await
+    check_limits(app, request, operations, declaration).await?;
+    // The plan is also a dry run, and a file should fail before its first batch.
+    Ok(app.handle.preview_space(|| Mutation::Transact(operations.to_vec()))?)
 }
 
 async fn check_limits(
@@ -208,8 +209,7 @@ async fn check_limits(
              Split it"
         )));
     }
-    force_destroy::check(app, request, operations).await?;
-    disk_full::check(app, operations.iter().map(|(_, operation)| operation))
+    force_destroy::check(app, request, operations).await
 }
 
 async fn execute_transaction(

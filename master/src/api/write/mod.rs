@@ -3,7 +3,7 @@
 //! decision.
 //!
 //! - `admission.rs`: validates and authorizes operations
-//! - `force_destroy.rs`, `disk_full.rs`: further checks before a proposal
+//! - `force_destroy.rs`: a further check before a proposal
 //! - `advised.rs`: refuses an advised command that is run late or twice
 //! - `execute.rs`: executes operations and transactions
 //! - `rules.rs`: executes cluster-wide rules
@@ -15,7 +15,6 @@
 pub(super) mod admin;
 pub(super) mod admission;
 pub(super) mod advised;
-pub(super) mod disk_full;
 pub(super) mod dry_run;
 pub(super) mod execute;
 pub(super) mod force_destroy;

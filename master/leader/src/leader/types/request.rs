@@ -187,6 +187,9 @@ pub enum ProposeFailure {
         /// Suggested delay before a retry.
         retry_after: Duration,
     },
+    /// Nothing was proposed: the call adds data, and the voters with free space are no majority.
+    #[error("the disks of the masters are full")]
+    DiskFull,
     /// Nothing was proposed: a move back would destroy the old copy on its target, and its source
     /// has not answered a ping.
     #[error(
@@ -213,6 +216,7 @@ impl ProposeFailure {
             Self::NotLeader
             | Self::NoLeader
             | Self::Overloaded { .. }
+            | Self::DiskFull
             | Self::SourceSilent { .. } => true,
             Self::Unknown { .. } => false,
         }

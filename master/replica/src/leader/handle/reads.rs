@@ -116,6 +116,7 @@ const fn read_failure(error: ProposeError) -> ReadFailure {
         ProposeError::NotLeader { .. } => ReadFailure::NotLeader,
         ProposeError::NoQuorum
         | ProposeError::Stopped
+        | ProposeError::DiskFull
         | ProposeError::TooLarge { .. }
         | ProposeError::TooNew { .. }
         | ProposeError::Unknown => ReadFailure::NoLeader,

@@ -7,6 +7,7 @@
 //! - `step.rs`: runs the core and executes its actions, in time slices
 //! - `term.rs`: leadership changes, the quorum check and shutdown
 //! - `proposer.rs`: assigns ids and timestamps, and batches proposals
+//! - `space.rs`: the commands that are refused while the disks are full
 //! - `clock.rs`: cluster time and wall time
 //! - `agent_reader.rs`, `agent_outbox.rs`: agent streams, inbound and outbound
 //! - `scheduler_streams.rs`: outbound queues of schedulers
@@ -20,6 +21,7 @@ pub(super) mod event_loop;
 pub(super) mod inbox;
 mod proposer;
 mod scheduler_streams;
+pub(super) mod space;
 mod step;
 mod term;
 pub(super) mod waiters;

@@ -1,5 +1,6 @@
 //! Turns proposals into commands and batches them for the log. Timestamps and ids are assigned only
-//! here. Few batches are in flight at a time, so that batches grow under load.
+//! here, and only here are commands refused for lack of disk space. Few batches are in flight at a
+//! time, so that batches grow under load.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,6 +11,7 @@ use resources::types::id::{AgentId, ClusterId, MasterId, OperationId, Term};
 use resources::types::time::Timestamp;
 
 use super::clock::{Clock, WallClock};
+use super::space;
 use crate::leader::core::RETRY_AFTER;
 use crate::leader::types::event::{Event, Origin, Proposal};
 use crate::leader::types::request::{Mutation, ProposeFailure, Request};
@@ -32,6 +34,7 @@ const CLUSTER_ID_LETTERS: usize = 19;
 
 /// Builds the batches of the current term.
 pub(crate) struct Proposer {
+    node: Node<Replica>,
     master_id: MasterId,
     advertise: String,
     /// Source address of the commands that the leader generates.
@@ -84,12 +87,14 @@ impl InFlightBatch {
 
 impl Proposer {
     pub(crate) fn new(
+        node: Node<Replica>,
         master_id: MasterId,
         advertise: String,
         clock: Clock,
         wall: WallClock,
     ) -> Self {
         Self {
+            node,
             own_source: SourceAddr(format!("master {master_id}").into()),
             master_id,
             advertise,
@@ -145,6 +150,10 @@ impl Proposer {
         }
         let (command, operation_id) =
             build_command(active_term, self.master_id, &self.advertise, &self.own_source, proposal);
+        let adds_data = |replica: &Replica| space::command(replica.state(), &command);
+        if self.node.is_out_of_space() && self.node.read(adds_data) {
+            return undecided(origin, ProposeFailure::DiskFull);
+        }
         let encoded = raft::encode_command(&command);
         let bytes = encoded.len() as u64;
         if bytes > COMMAND_BYTES_MAX {
@@ -208,6 +217,7 @@ impl Ticket {
         let failure = match error {
             ProposeError::Unknown if is_unsafe_to_retry => ProposeFailure::Unknown { operation_id },
             ProposeError::NotLeader { .. } => ProposeFailure::NotLeader,
+            ProposeError::DiskFull => ProposeFailure::DiskFull,
             ProposeError::TooLarge { .. } => {
                 ProposeFailure::Overloaded { retry_after: RETRY_AFTER }
             }

@@ -385,6 +385,7 @@ impl From<ProposeFailure> for ApiError {
             ProposeFailure::Overloaded { retry_after } => {
                 Self::Overloaded { reason: "too many calls are waiting", retry_after }
             }
+            ProposeFailure::DiskFull => Self::DiskFull,
             ProposeFailure::SourceSilent { ref agent_id } => Self::Refused {
                 status: StatusCode::CONFLICT,
                 reason: ErrorReason::AgentUnreachable,

@@ -114,7 +114,7 @@ impl ApiError {
             Self::Stalled(_) => "Try again, and run `holdfast doctor`; nothing was done",
             Self::Quarantined => "Send the request to another master",
             Self::DiskFull => {
-                "Free space on the masters' disks; until then resources can only be freed"
+                "Free space on the masters' disks; `holdfast doctor` names the full ones"
             }
             Self::Overloaded { .. } => "Try again after Retry-After seconds",
             Self::OutcomeUnknown { operation_id: None } => {

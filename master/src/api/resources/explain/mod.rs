@@ -22,10 +22,10 @@ use crate::api::render::v1_messages;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
 use crate::api::request::options::RunMode;
+use crate::api::write::admission;
 use crate::api::write::admission::AgentOperation;
-use crate::api::write::{admission, disk_full};
 use crate::auth::Viewer;
-use crate::leader::{Consistency, View};
+use crate::leader::{Consistency, Mutation, View};
 use crate::state::codec::encoded_bytes;
 use crate::state::operations::explain::OperationExplanation;
 use crate::state::{Agent, AgentStatus, Rejection};
@@ -135,11 +135,12 @@ async fn check_admission(
     operations: &[Operation],
 ) -> Result<(), ApiError> {
     let input = operations.iter().map(|operation| (agent_id.clone(), operation.clone()));
-    match input.collect::<Vec<AgentOperation>>().as_slice() {
+    let input: Vec<AgentOperation> = input.collect();
+    match input.as_slice() {
         [only] => admission::operation(app, request, RunMode::Real, only).await?,
         several => admission::transaction(app, request, RunMode::Real, several).await?,
     }
-    disk_full::check(app, operations)
+    Ok(app.handle.preview_space(|| Mutation::Transact(input))?)
 }
 
 /// Converts a rejection into a finding. A rejection of the request itself fails the whole call.
