@@ -248,6 +248,11 @@ pub struct DiskUsage {
     /// Not set if the file system cannot be measured.
     #[prost(uint64, optional, tag = "2")]
     pub used_percent: ::core::option::Option<u64>,
+    /// The space that any user may fill, rounded down. Older agents send none.
+    #[prost(uint64, optional, tag = "3")]
+    pub free_bytes: ::core::option::Option<u64>,
+    #[prost(bool, tag = "4")]
+    pub is_read_only: bool,
 }
 impl ::prost::Name for DiskUsage {
     const NAME: &'static str = "DiskUsage";

@@ -385,8 +385,8 @@ impl EventLoop {
             let mut host = self.host.clone();
             // Releasing the headroom frees some space, but new tasks are still refused.
             let work_dir = host.as_mut().and_then(|host| host.disks.first_mut());
-            if let Some((_, percent)) = work_dir.filter(|_| self.headroom.is_full()) {
-                *percent = Some(100);
+            if let Some(disk) = work_dir.filter(|_| self.headroom.is_full()) {
+                disk.used_percent = Some(100);
             }
             let tasks = self.task_monitor.usage.borrow().clone();
             let report = usage::report(&self.usage_monitor.usage.borrow(), host, tasks);

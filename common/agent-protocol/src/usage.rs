@@ -2,6 +2,7 @@
 //! the leader, which never replicates them.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use resources::resource::Resource;
@@ -45,13 +46,37 @@ pub struct TaskUsage {
 /// The disks and the certificate of an agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostCondition {
-    /// The work directory and then each disk root, with the percentage of its file system that is
-    /// used, by bytes or by inodes. `None` if it cannot be measured.
-    pub disks: Vec<(String, Option<u64>)>,
+    /// The work directory, and then each disk root.
+    pub disks: Vec<DiskCondition>,
     /// The Unix time at which its certificate expires, if it has one.
     pub certificate_expires_at: Option<u64>,
     /// The host of its address, if the certificate does not name it.
     pub uncertified_host: Option<String>,
+}
+
+impl HostCondition {
+    /// Returns the condition of the PATH or MOUNT disk with this root, or of the work directory.
+    #[must_use]
+    pub fn disk(&self, root: Option<&str>) -> Option<&DiskCondition> {
+        let work_dir = self.disks.first()?;
+        let Some(root) = root else { return Some(work_dir) };
+        // `join` keeps an absolute root as it is.
+        let path = Path::new(&work_dir.path).join(root);
+        self.disks.iter().find(|it| Path::new(&it.path) == path)
+    }
+}
+
+/// The file system that has a work directory or a disk root.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DiskCondition {
+    /// The directory.
+    pub path: String,
+    /// The share in use, by bytes or by inodes. `None` if it cannot be measured.
+    pub used_percent: Option<u64>,
+    /// The space that any user may fill, rounded down. Older agents send none.
+    pub free_bytes: Option<u64>,
+    /// Whether it is read-only.
+    pub is_read_only: bool,
 }
 
 /// The mechanism that keeps a volume within its size.

@@ -164,6 +164,10 @@ pub enum Kind {
     SecretsDiffer,
     /// An agent has missed a rotation of the certificate authorities.
     RetiredAuthorityTrusted,
+    /// An agent is deactivated, and gets no new tasks or volumes.
+    AgentDeactivated,
+    /// A disk is mounted read-only under a writable volume.
+    AgentDiskReadOnly,
 }
 
 /// The part of the cluster that a finding is about.

@@ -136,6 +136,12 @@ versioned! {
         /// The masters that have joined by token and are not members, each with its host.
         #[serde(default)]
         pub pending_masters: Vec<Remedy>,
+        /// The connected agents that are deactivated, each with its host. Empty for a team.
+        #[serde(default)]
+        pub deactivated_agents: Vec<Remedy>,
+        /// The disks that are mounted read-only under a writable volume, each under its agent's id.
+        #[serde(default)]
+        pub read_only_disks: Vec<Remedy>,
     }
 }
 

@@ -67,6 +67,7 @@ impl Facts<'_> {
             lapse: &|task| view.lapse(task),
             is_outdated: &|id| view.is_outdated(id),
             features: &|id| view.features(id),
+            disks: &|agent| view.disks(agent),
             now: view.now,
         };
         read(&context, &memory)

@@ -9,7 +9,9 @@ use resources::types::id::{AgentId, FrameworkId};
 use schema::{Diagnostics, FrameworkFault};
 
 use crate::facts::Facts;
-use crate::faults::{self, declared, frameworks, outages, returns, shortfalls, splits, teams};
+use crate::faults::{
+    self, declared, frameworks, outages, returns, shortfalls, splits, teams, unused,
+};
 use crate::healing;
 use crate::steps::{Adviser, absences, copies, instances, jobs, losses, trash};
 
@@ -64,6 +66,8 @@ pub fn of_cluster(facts: &Facts<'_>, stalls: &[(FrameworkId, Stall)]) -> Diagnos
         (report.last_copies, report.kept_copies) = trash::all(&adviser);
         report.lost_volumes = losses::all(&adviser);
         report.declared_twice = declared::all(facts);
+        report.deactivated_agents = unused::deactivated_agents(view, viewer);
+        report.read_only_disks = unused::read_only_disks(view, viewer);
         report.failed_disks = instances::failed_disks(&adviser);
     }
     report.hostnames = hostnames(&view.state, &report);
@@ -75,6 +79,7 @@ fn hostnames(state: &State, report: &Diagnostics) -> BTreeMap<String, String> {
     let subjects = report.remedies.iter().flatten().filter_map(|it| it.subject.split('/').next());
     let disks = report.disks.iter().map(|it| &it.agent_id);
     let ids = disks.chain(report.failed_disks.iter().map(|it| &it.agent_id));
+    let ids = ids.chain(report.read_only_disks.iter().map(|it| &it.subject));
     let ids = ids.chain(&report.unreported_agents).map(String::as_str).chain(subjects);
     let agents = ids.filter_map(|id| state.agent(&AgentId::parse(id).ok()?));
     agents.map(|it| (it.id.to_string(), it.info.hostname.clone())).collect()

@@ -83,9 +83,14 @@ impl Instance<'_> {
         )
     }
 
-    /// Returns whether it gives up its home, having no volumes there and an agent that is out of
-    /// service.
+    /// Returns whether it gives up its home, having no volumes there and either an agent that is out
+    /// of service or a disk that cannot create them.
     pub(super) fn vacates(&self, context: &Context<'_>) -> bool {
+        let is_between =
+            self.task.is_none() && matches!(self.decision, Decision::Wait(Reason::Transition));
+        if is_between && context.leaves_faulty_disk(self) {
+            return true;
+        }
         self.task.is_none()
             && !self.layout.task.iter().any(|it| it.is_persistent_volume())
             && self.agent.is_some_and(|agent| {
@@ -197,6 +202,10 @@ impl<'a> Decider<'a, '_> {
         }
         // The task's final status decides the backoff.
         if it.ended.is_some() {
+            return Some(Reason::Transition);
+        }
+        // It is placed again once its reservations are released.
+        if context.leaves_faulty_disk(it) {
             return Some(Reason::Transition);
         }
         // Until its job stops it, an instance may restart on the reservations that it has.

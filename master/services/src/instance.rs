@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use agent_protocol::message::AgentInfo;
 use master_leader::leader::types::confirmation::Lapse;
 use master_leader::state::placement::choice::Chooser;
+use master_leader::state::placement::disks::Disks;
 use master_leader::state::restore::StartHold;
 use master_leader::state::services::holdings::{Holdings, Part, Site};
 use master_leader::state::services::roster::Roster;
@@ -41,6 +42,8 @@ pub struct Context<'a> {
     pub is_outdated: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Returns the features of an agent, or `None` if it is not connected.
     pub features: &'a (dyn Fn(&AgentId) -> Option<Features> + Sync),
+    /// Returns the real condition of an agent's disks.
+    pub disks: &'a (dyn Fn(&Agent) -> Disks + Sync),
     /// Cluster time.
     pub now: Timestamp,
 }

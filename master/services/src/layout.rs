@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use master_leader::state::Agent;
+use master_leader::state::placement::disks::{DiskPicker, Disks, Fit};
 use master_leader::state::placement::room::{Room, Want};
 use master_leader::state::services::Service;
 use master_leader::state::services::borrowed::is_borrowed;
@@ -188,6 +189,23 @@ impl Tenant<'_> {
         missing: &[Need],
         free: &Resources,
     ) -> Result<Vec<(Part, Resource)>, Need> {
+        self.reserve_with(missing, free, &mut DiskPicker::default())
+    }
+
+    /// Ranks the disks that a new instance would get from `free`, if its volumes fit.
+    pub(super) fn fit(&self, free: &Resources, disks: &Disks) -> Option<Fit> {
+        let volumes = self.definition.volumes.iter();
+        let needs = Vec::from_iter(volumes.map(|it| Need::Disk(it.name.clone(), it.size)));
+        Some(disks.pick(|picker| self.reserve_with(&needs, free, picker)).ok()?.1)
+    }
+
+    /// Like [`Self::reserve`], on the disks that the picker prefers.
+    pub(super) fn reserve_with(
+        &self,
+        missing: &[Need],
+        free: &Resources,
+        picker: &mut DiskPicker,
+    ) -> Result<Vec<(Part, Resource)>, Need> {
         if missing.is_empty() {
             return Ok(Vec::new());
         }
@@ -202,19 +220,28 @@ impl Tenant<'_> {
             let (part, picked) = match need {
                 Need::Amount(name, amount) => {
                     let amount = Resource::plain(name.as_str(), Value::Scalar(*amount));
-                    (Part::Amounts, free.take(Want::Exact(&amount)))
+                    (Part::Amounts, free.take_with(Want::Exact(&amount), picker))
                 }
                 Need::Port(name) => {
                     let port = self.pick_port(&free.0, name);
-                    (Part::Port(name.clone()), port.and_then(|it| free.take(Want::Exact(&it))))
+                    (
+                        Part::Port(name.clone()),
+                        port.and_then(|it| free.take_with(Want::Exact(&it), picker)),
+                    )
                 }
                 Need::Disk(name, _) => {
                     let volume = self.definition.volume(name);
-                    (Part::Volume(name.clone()), volume.and_then(|it| free.take(Want::Disk(it))))
+                    (
+                        Part::Volume(name.clone()),
+                        volume.and_then(|it| free.take_with(Want::Disk(it), picker)),
+                    )
                 }
                 Need::Growth(name, disk) => {
                     let disk = Some(disk.to_unreserved()).filter(|it| !it.is_indivisible());
-                    (Part::Volume(name.clone()), disk.and_then(|it| free.take(Want::Exact(&it))))
+                    (
+                        Part::Volume(name.clone()),
+                        disk.and_then(|it| free.take_with(Want::Exact(&it), picker)),
+                    )
                 }
             };
             let picked = picked.ok_or_else(|| need.clone())?;

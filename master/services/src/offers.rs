@@ -4,12 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use agent_protocol::usage::size_bytes;
 use master_leader::leader::types::scheduler::{Demand, Offer};
 use master_leader::state::Agent;
 use master_leader::state::codec::encoded_bytes;
 use master_leader::state::command::limits::COMMAND_BYTES_MAX;
 use master_leader::state::placement::choice::Chooser;
+use master_leader::state::placement::disks::{DiskPicker, Disks, Risk};
 use master_leader::state::placement::room::Room;
 use master_leader::state::services::Scope;
 use master_leader::state::services::cycle::DataState;
@@ -22,6 +25,7 @@ use resources::types::role::Role;
 
 use super::decision::{Instance, Want};
 use super::instance::{Context, host};
+use super::layout::{Need, Tenant};
 use super::memory::{Memory, task_id};
 use super::template::launch::{Addresses, LAUNCHES_MAX, with_fixed_ports};
 use super::template::{OUTPUT_BYTES_MAX, has_templates};
@@ -36,6 +40,9 @@ const PEER_BYTES: u64 = 128;
 const CROWD_STEP: usize = 16;
 /// Maximum number of demands in one call. Each makes the allocator count an agent again.
 const DEMANDS_MAX: usize = 32;
+/// The time for which a new instance declines a disk with a risk while another agent has none. That
+/// agent may never be offered, so the wait has to end.
+const BETTER_OFFER_WAIT: Duration = Duration::from_secs(5);
 
 /// One ACCEPT call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,6 +91,8 @@ pub struct Launch {
 struct Pool<'a> {
     agent: &'a Agent,
     remaining: Resources,
+    /// The agent's disks with the volumes of the call, once an instance has needed them.
+    disks: Option<Disks>,
     call: Acceptance,
 }
 
@@ -93,8 +102,30 @@ impl<'a> Pool<'a> {
         let (agent_id, role) = (agent.id.clone(), role.clone());
         let call =
             Acceptance { offer_ids, reserved, agent_id, role, indexes, operations, launches };
-        Self { agent, remaining: Resources::new(), call }
+        Self { agent, remaining: Resources::new(), disks: None, call }
     }
+
+    /// Returns the position of the pool among those for a new instance, given its number of
+    /// instances. A safe disk comes before an even spread, and that before the smallest MOUNT disk.
+    fn rank(&mut self, context: &Context<'_>, tenant: Tenant<'_>, count: usize) -> Rank {
+        let disks = self.disks.get_or_insert_with(|| (context.disks)(self.agent));
+        let fit = tenant.fit(&self.remaining, disks).unwrap_or_default();
+        Rank {
+            risk: fit.risk,
+            count,
+            excess_bytes: fit.excess_bytes,
+            crowd: self.agent.used_by.size() / CROWD_STEP,
+        }
+    }
+}
+
+/// Sorts better pools first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    risk: Risk,
+    count: usize,
+    excess_bytes: u64,
+    crowd: usize,
 }
 
 /// Assigns the offers of one pass to instances.
@@ -150,7 +181,8 @@ pub(super) fn assign<'a>(
     }
     let mut new = wanting().filter(|it| it.home.site().is_none()).peekable();
     if new.peek().is_some() && !matcher.pools.is_empty() {
-        matcher.place(new);
+        let waited = context.now.since(memory.demand_since);
+        matcher.place(new, memory.demand.is_empty() || waited < BETTER_OFFER_WAIT);
     }
     let offered = std::mem::take(&mut matcher.pools);
     for (instance, key) in unserved {
@@ -213,17 +245,20 @@ pub(super) fn demands<'a>(
             let key = (agent.id.clone(), role.clone());
             matcher.pools.entry(key).or_insert_with(|| unused(agent, role));
         }
-        matcher.place(new().take(DEMANDS_MAX));
+        matcher.place(new().take(DEMANDS_MAX), false);
     }
     matcher.demands.into_iter().flatten().take(DEMANDS_MAX).collect()
 }
 
 impl<'a> Matcher<'a, '_> {
-    /// Places new instances, each on the agent that has the fewest, and then the least crowded.
-    fn place<'i>(&mut self, new: impl Iterator<Item = &'i Instance<'a>>)
+    /// Places new instances in the order of [`Rank`]. With `may_wait`, none takes a disk with a risk
+    /// while an agent that is not offered has a better one.
+    fn place<'i>(&mut self, new: impl Iterator<Item = &'i Instance<'a>>, may_wait: bool)
     where
         'a: 'i,
     {
+        let mut new = new.peekable();
+        let Some(&first) = new.peek() else { return };
         let (context, mut counts) = (self.context, BTreeMap::<&AgentId, usize>::new());
         let Context { state, service, holdings, .. } = *context;
         let all = state.sample(service, &Scope::All).into_iter();
@@ -233,17 +268,21 @@ impl<'a> Matcher<'a, '_> {
         let placement = &context.service.definition.placement;
         let mut domains = context.domains();
         let count = |agent_id: &AgentId| counts.get(agent_id).copied().unwrap_or_default();
-        let ranks = self.pools.iter().map(|(key, pool)| {
-            ((count(&key.0), pool.agent.used_by.size() / CROWD_STEP, key.clone()), pool.agent)
+        let ranks = self.pools.iter_mut().map(|(key, pool)| {
+            ((pool.rank(context, first.tenant, count(&key.0)), key.clone()), pool.agent)
         });
         let mut ranking: BTreeMap<_, _> = ranks.collect();
+        let is_risky = |(rank, _): &(Rank, _)| rank.risk.exists();
+        if may_wait && ranking.keys().any(is_risky) && context.risks(first).any(|it| !it.exists()) {
+            ranking.retain(|entry, _| !is_risky(entry));
+        }
         for instance in new {
             let (tenant, role) = (instance.tenant, &instance.tenant.definition.role);
             // An agent that has earlier reservations of the instance, such as the volumes that a
             // replacement put in the trash, is the last resort.
             let earlier = context.service.sites(context.holdings, tenant.index);
             let is_earlier = |agent: &Agent| earlier.iter().any(|it| it.agent_id == agent.id);
-            let offered = ranking.iter().filter(|((_, _, key), _)| key.1 == *role);
+            let offered = ranking.iter().filter(|((_, key), _)| key.1 == *role);
             let last_resorts = offered.clone().rev().filter(|it| is_earlier(it.1));
             let (mut tried, mut skipped) = (Vec::new(), BTreeSet::new());
             let candidates = offered.filter(|it| !is_earlier(it.1)).chain(last_resorts);
@@ -256,12 +295,18 @@ impl<'a> Matcher<'a, '_> {
                 self.serve(instance, &(agent.id.clone(), role.clone())).ok_or(())
             });
             // An agent that is full or fails the placement cannot take a later instance either.
-            for entry in tried.iter().filter(|(_, _, key)| !skipped.contains(&key.0)) {
+            for entry in tried.iter().filter(|(_, key)| !skipped.contains(&key.0)) {
                 ranking.remove(entry);
             }
-            if let (Ok((agent, ())), Some((count, crowd, key))) = (found, tried.pop()) {
+            if let (Ok((agent, ())), Some((rank, key))) = (found, tried.pop())
+                && let Some(pool) = self.pools.get_mut(&key)
+            {
                 domains.extend(placement.domain(agent));
-                ranking.insert((count + 1, crowd, key), agent);
+                let next = pool.rank(context, tenant, rank.count + 1);
+                // An agent that has just got its first risk is compared with all others next pass.
+                if !(may_wait && next.risk.exists() && !rank.risk.exists()) {
+                    ranking.insert((next, key), agent);
+                }
             }
         }
     }
@@ -296,7 +341,15 @@ impl<'a> Matcher<'a, '_> {
         {
             return None;
         }
-        let reserved = tenant.reserve(&instance.layout.missing, &pool.remaining).ok()?;
+        let missing = &instance.layout.missing;
+        let reserve =
+            |picker: &mut DiskPicker| tenant.reserve_with(missing, &pool.remaining, picker);
+        let reserved = if missing.iter().any(|it| matches!(it, Need::Disk(..))) {
+            let disks = pool.disks.get_or_insert_with(|| (self.context.disks)(pool.agent));
+            disks.pick(reserve).ok()?.0
+        } else {
+            reserve(&mut DiskPicker::default()).ok()?
+        };
         let layout = tenant.layout(&[instance.held.as_slice(), &reserved].concat());
         let volumes = tenant.new_volumes(pool.agent, &layout);
         let mut operations = Vec::new();
@@ -313,7 +366,7 @@ impl<'a> Matcher<'a, '_> {
         operations.iter().try_for_each(|operation| remaining.apply(operation)).ok()?;
         let address = host(&pool.agent.info);
         if is_start && layout.resizes.is_empty() {
-            let resources = [layout.task, volumes].concat();
+            let resources = [&layout.task[..], &volumes[..]].concat();
             let needed: Resources = resources.iter().collect();
             remaining.contains(&needed).then_some(())?;
             remaining.subtract_all(&needed);
@@ -326,6 +379,9 @@ impl<'a> Matcher<'a, '_> {
             demands.push((key.0.clone(), key.1.clone(), std::mem::take(&mut pool.remaining)));
         }
         pool.remaining = remaining;
+        if let Some(disks) = &mut pool.disks {
+            volumes.iter().for_each(|it| disks.promise(it, size_bytes(it)));
+        }
         pool.call.operations.extend(operations);
         pool.call.indexes.push(tenant.index);
         self.addresses.insert(tenant.index, (&pool.agent.id, address, layout.ports));

@@ -5,6 +5,7 @@ use resources::resource::value::Scalar;
 
 use super::instance::Context;
 use super::layout::Tenant;
+use super::memory::History;
 use super::room::shortage;
 
 /// Maximum number of agents or instances in one line.
@@ -50,6 +51,21 @@ pub fn preview(context: &Context<'_>) -> Vec<String> {
         None => "warning: no active agent has room for an instance and meets its placement".into(),
     });
     lines
+}
+
+/// Returns a warning if the next new instance can get only a disk with a risk.
+#[must_use]
+pub fn disk_warning(context: &Context<'_>) -> Option<String> {
+    let Context { state, service, holdings, .. } = *context;
+    let index =
+        (0..service.desired()).find(|it| service.home(state, holdings, *it).site().is_none())?;
+    let instance = context.facts(index, &[], History::default());
+    let mut least = None;
+    for risk in context.risks(&instance) {
+        least = Some(risk.exists().then_some(risk)?.min(least.unwrap_or(risk)));
+    }
+    let (name, warning) = (service.definition.instance_name(index), least?.warning()?);
+    Some(format!("warning: at best, {name} goes to an agent {warning}"))
 }
 
 fn listed(mut names: impl Iterator<Item = String>) -> Option<String> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use master_leader::state::Agent;
 use master_leader::state::operations::{OperationRecord, OperationState};
+use master_leader::state::placement::disks::Risk;
 use master_leader::state::placement::room::Room;
 use master_leader::state::services::cycle::StartReason;
 use master_leader::state::services::framework_name;
@@ -99,6 +100,41 @@ impl<'a> Context<'a> {
         let cause = need.map(|need| format!("its agent {}", tenant.describe(&need, agent)));
         let cause = cause.or_else(|| Some(self.failed_resize(instance)?.failure().to_string()));
         Some(Reason::OldSize(volume.to_owned(), cause))
+    }
+
+    /// Returns the risk of the disks on each agent that could take an instance anew. What the
+    /// instance has reserved counts as free.
+    pub(super) fn risks<'i>(&'i self, instance: &'i Facts<'_>) -> impl Iterator<Item = Risk> {
+        let (Self { state, service, holdings, .. }, tenant) = (*self, instance.tenant);
+        let taken = state.taken_domains(service, holdings, |other, _| other != tenant.index);
+        let missing = tenant.layout(&[]).missing;
+        state.agents().filter_map(move |agent| {
+            self.admits(tenant.index, agent, &taken)
+                .ok()
+                .filter(|()| self.obstacle(agent).is_none())?;
+            let Room(mut free) = Room::unreserved(agent);
+            if instance.agent.is_some_and(|own| own.id == agent.id) {
+                instance.held.iter().for_each(|(_, it)| free.add(&it.to_unreserved()));
+            }
+            let placed = (self.disks)(agent).pick(|it| tenant.reserve_with(&missing, &free, it));
+            Some(placed.ok()?.1.risk)
+        })
+    }
+
+    /// Returns whether an instance gives up its home because its volumes cannot be created there,
+    /// and can be elsewhere. An instance with any volume at its home stays, even one in the trash.
+    pub(super) fn leaves_faulty_disk(&self, instance: &Facts<'_>) -> bool {
+        let Some((site, agent)) = instance.home.site().zip(instance.agent) else { return false };
+        let new = &instance.layout.new_volumes;
+        if new.is_empty()
+            || instance.is_locked()
+            || site.parts.iter().any(|it| it.1.is_persistent_volume())
+        {
+            return false;
+        }
+        let disks = (self.disks)(agent);
+        new.iter().any(|(_, disk)| disks.risk(disk, 0).fault.is_some())
+            && self.risks(instance).any(|it| it.fault.is_none())
     }
 
     /// Returns whether an offer could meet the needs of an instance.

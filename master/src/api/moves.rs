@@ -27,6 +27,7 @@ use crate::leader::{Consistency, View};
 use crate::state::command::level;
 use crate::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
 use crate::state::jobs::{Move, Phase};
+use crate::state::placement::disks::Disks;
 use crate::state::services::holdings::owner;
 use crate::state::{self, Agent, CommandKind, State};
 
@@ -57,6 +58,7 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
         scheme: scheme(&view, &source)?,
         secret: fresh_secret(),
         overrides_budget: request.flag("force")?,
+        target_disks: Disks::default(),
         source,
     };
     let rejected = |rejection| {
@@ -66,31 +68,32 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
         Some(_) => earlier_move(&view.state, &wanted),
         None => body.instance.as_ref().and_then(|name| view.state.move_of_instance(name)),
     };
-    if body.to.is_some() {
-        scheme(&view, &wanted.target)?;
+    wanted = {
         let planner = Planner {
             state: &view.state,
             scheme: &|id| view.transfer_scheme(id),
             features: &|id| view.features(id),
+            disks: &|agent| view.disks(agent),
         };
-        planner.check_release(&wanted.subject, &wanted.target).map_err(rejected)?;
-    } else if let Some(job) = running {
-        // A retry repeats the first request, and `force` applies to the running move.
-        wanted.target = job.request.target.clone();
-    } else {
-        let planner = Planner {
-            state: &view.state,
-            scheme: &|id| view.transfer_scheme(id),
-            features: &|id| view.features(id),
+        let target = if body.to.is_some() {
+            scheme(&view, &wanted.target)?;
+            planner.check_release(&wanted.subject, &wanted.target).map_err(rejected)?;
+            wanted.target.clone()
+        } else if let Some(job) = running {
+            // A retry repeats the first request, and `force` applies to the running move.
+            job.request.target.clone()
+        } else {
+            planner.choose_target(&wanted, None, &[]).map_err(rejected)?
         };
-        wanted.target = planner.choose_target(&wanted, None, &[]).map_err(rejected)?;
-    }
+        planner.with_target(&wanted, target)
+    };
     let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted.clone())));
     request.set_command(&kind);
     if options.run_mode == RunMode::DryRun {
         try_move(&view.state, wanted.clone()).map_err(rejected)?;
         let (from, to) = (wanted.source.to_string(), wanted.target.to_string());
-        let warnings = warnings(&view.state, &wanted);
+        let mut warnings = warnings(&view.state, &wanted);
+        warnings.extend(disk_warning(&view, &view.state, &wanted));
         return respond::json(request, &MovePreview { dry_run: true, from, to, warnings });
     }
     let state::Response::MoveStarted { move_id } =
@@ -145,6 +148,13 @@ pub(super) fn warnings(state: &State, wanted: &MoveRequest) -> Vec<String> {
         )
     };
     state.renumbered_ports(wanted, target).into_iter().map(describe).chain(drift).collect()
+}
+
+/// Describes what speaks against the disks that a move would take.
+pub(super) fn disk_warning(view: &View, state: &State, wanted: &MoveRequest) -> Option<String> {
+    let target = state.agent(&wanted.target)?;
+    let warning = state.fit_of_move(wanted, target, &view.disks(target))?.1.risk.warning()?;
+    Some(format!("{} would go to agent {}, {warning}", wanted.subject, target.id))
 }
 
 /// Handles `POST /api/v1/moves/{id}/cancel` and returns the resulting status, which is `FINISHED`
@@ -363,6 +373,13 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
     status.reservation_id = subject.stack().map(|_| subject.name().to_owned());
     if job.is_running() && job.instance().is_none() {
         status.warnings = warnings(&view.state, &job.request);
+        if let Some(target) = view.state.agent_by_checkpoint(&job.target) {
+            let copies = job
+                .volumes
+                .iter()
+                .filter_map(|it| target.total.find_volume(it.reservation_role()?, it.volume_id()?));
+            status.warnings.extend(view.disk_warning(target, copies));
+        }
     }
     status
 }

@@ -243,6 +243,7 @@ impl State {
         let before = self.before_review(&command.kind);
         match versions.and_then(|()| self.dispatch(now, command)) {
             Ok((response, mut effects)) => {
+                self.release_failed_items(now, &command.kind, &mut effects);
                 effects.extend(self.review_restore(now, &command.kind));
                 self.review_volumes(now, &command.kind, before, &mut effects);
                 self.log_result(now, command, &response, &effects);

@@ -6,9 +6,7 @@ use std::time::Duration;
 use hyper::Method;
 use master::leader::{Consistency, Request, View};
 use master::state::CommandKind;
-use master::state::command::backup::{
-    BackupCommand, DataSource, JobAction, JobRequest, RestoreRequest,
-};
+use master::state::command::backup::{BackupCommand, DataSource, JobAction, RestoreRequest};
 use master::state::services::Lifecycle;
 use master::state::services::holdings::owner;
 use master::state::services::secrets::{Encrypted, SecretCommand, SecretId};
@@ -75,8 +73,7 @@ impl RoutineOperator {
         (leader, view): &(RunningMaster, View),
         action: JobAction,
     ) -> bool {
-        let (service, unusable) = (SERVICE.to_owned(), view.unusable_agents());
-        let request = Box::new(JobRequest { service, role: role(), action, unusable });
+        let request = Box::new(view.job_request(SERVICE.to_owned(), role(), action));
         self.propose(leader, CommandKind::Backup(BackupCommand::Start(request))).await
     }
 

@@ -12,6 +12,8 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = states(survey);
     findings.extend(disks(&survey.diagnostics));
     findings.extend(failed_disks(&survey.diagnostics));
+    findings.extend(read_only_disks(&survey.diagnostics));
+    findings.extend(deactivated(&survey.diagnostics));
     findings.extend(hung_disks(survey));
     findings.extend(clocks(survey));
     findings.extend(survey.drains.iter().filter_map(|it| drain(survey, it)));
@@ -100,6 +102,23 @@ fn failed_disks(found: &Diagnostics) -> Option<Finding> {
     let message = format!("disks that have failed: {}", listed(names)?);
     let steps: Steps = all.iter().take(NAMED_MAX).flat_map(|it| it.steps.clone()).collect();
     Some(problem(Kind::AgentDiskFailed, message, steps))
+}
+
+fn read_only_disks(found: &Diagnostics) -> Option<Finding> {
+    let all = &found.read_only_disks;
+    let names =
+        listed(all.iter().map(|it| format!("{} {}", with_host(found, &it.subject), it.detail)))?;
+    let message = format!("disks on which tasks cannot write: {names}");
+    let steps = merged(all.iter().take(NAMED_MAX))?;
+    Some(Finding::new(Severity::Note, Kind::AgentDiskReadOnly, Subject::Agents, message, steps))
+}
+
+fn deactivated(found: &Diagnostics) -> Option<Finding> {
+    let all = &found.deactivated_agents;
+    let names = listed(all.iter().map(|it| format!("{} ({})", short(&it.subject), it.detail)))?;
+    let message = format!("agents that are deactivated, and get no new tasks or volumes: {names}");
+    let steps = merged(all.iter().take(NAMED_MAX))?;
+    Some(Finding::new(Severity::Note, Kind::AgentDeactivated, Subject::Agents, message, steps))
 }
 
 fn hung_disks(survey: &Survey) -> Option<Finding> {

@@ -67,6 +67,7 @@ fn delay_of_moves(view: &View, agent: &Agent, job: &DrainJob) -> Option<Delay> {
                 state: &view.state,
                 scheme: &|id| view.transfer_scheme(id),
                 features: &|id| view.features(id),
+                disks: &|agent| view.disks(agent),
             };
             Some((Some(WaitCause::NoTarget), planner.next_move(agent, job, subjects).err()?))
         }

@@ -5,6 +5,7 @@
 //! - `returns.rs`: the agents that were marked gone, and have called since
 //! - `rivals.rs`: the masters of other incarnations
 //! - `shortfalls.rs`: machines that have less than is reserved
+//! - `unused.rs`: deactivated agents, and read-only disks under volumes
 //! - `backups.rs`: the health of each instance's backups
 //! - `obstacles.rs`, `drains.rs`: the reasons for which jobs wait
 //! - `waits.rs`: the jobs that need attention
@@ -26,6 +27,7 @@ pub(crate) mod rivals;
 pub(crate) mod shortfalls;
 pub(crate) mod splits;
 pub(crate) mod teams;
+pub(crate) mod unused;
 pub(crate) mod waits;
 
 use std::cmp::Reverse;
@@ -130,7 +132,7 @@ fn hosts(view: &View) -> Diagnostics {
     let (mut found, mut disks, mut certificates) = (Diagnostics::default(), Vec::new(), Vec::new());
     for id in view.sessions.keys() {
         if let Some(host) = view.usage.get(id).and_then(|report| report.host.as_ref()) {
-            disks.extend(host.disks.iter().map(|(path, percent)| (Reverse(*percent), id, path)));
+            disks.extend(host.disks.iter().map(|it| (Reverse(it.used_percent), id, &it.path)));
             certificates
                 .extend(host.certificate_expires_at.map(|at| (at, id, &host.uncertified_host)));
         } else if found.unreported_agents.len() < ENTRIES_MAX {

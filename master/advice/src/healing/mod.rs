@@ -9,7 +9,7 @@ mod machine;
 use std::time::Duration;
 
 use master_leader::leader::types::view::View;
-use master_leader::state::command::backup::{DataSource, JobAction, RestoreRequest};
+use master_leader::state::command::backup::{BackupCommand, DataSource, JobAction, RestoreRequest};
 use master_leader::state::command::healing::{HealCommand, Verdict, VerdictKind};
 use master_leader::state::command::service::{ServiceAction, ServiceCommand};
 use master_leader::state::services::Lifecycle;
@@ -142,7 +142,10 @@ fn rescue(adviser: &Adviser<'_>, agent: &Agent, chosen: &Rescue) -> (String, Hea
         let text = format!(
             "recover {instance}, without its writes since about {age} before {host} fell silent"
         );
-        (text, adviser.job(service, JobAction::Recover { restore, is_confirmed: true }))
+        let action = JobAction::Recover { restore, is_confirmed: true };
+        let (name, role) = (service.name().to_owned(), service.definition.role.clone());
+        let request = adviser.view.job_request(name, role, action);
+        (text, CommandKind::Backup(BackupCommand::Start(Box::new(request))))
     };
     let (agent_id, loss) =
         (agent.id.clone(), (chosen.loses != Loss::Nothing).then(|| text.clone()));

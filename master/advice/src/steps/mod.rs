@@ -165,9 +165,16 @@ impl<'a> Adviser<'a> {
         prevented(&step, &rejection.to_string())
     }
 
+    /// Returns a job for a trial. It needs no reports of disks, which never cause a refusal.
     pub(crate) fn job(&self, service: &Service, action: JobAction) -> CommandKind {
         let (role, unusable) = (service.definition.role.clone(), self.unusable.clone());
-        let request = JobRequest { service: service.name().to_owned(), role, action, unusable };
+        let request = JobRequest {
+            service: service.name().to_owned(),
+            role,
+            action,
+            unusable,
+            disks: BTreeMap::new(),
+        };
         CommandKind::Backup(BackupCommand::Start(Box::new(request)))
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use agent_protocol::transfer::{Scheme, Secret};
 use master_leader::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
 use master_leader::state::command::{CommandKind, level};
+use master_leader::state::placement::disks::Disks;
 use master_leader::state::reservations::safeguards::{SafeguardAction, volume_name};
 use master_leader::state::reservations::volumes::VolumeCopy;
 use master_services::instance::Context;
@@ -97,6 +98,7 @@ impl<'a> ServiceScope<'a> {
             scheme: Scheme::Http,
             secret: Secret::default(),
             overrides_budget: false,
+            target_disks: Disks::default(),
         };
         self.adviser.trial(CommandKind::Move(MoveCommand::Start(Box::new(request)))).ok().map(drop)
     }

@@ -102,6 +102,7 @@ fn session() -> SessionView {
         transfers: Vec::new(),
         backups: Vec::new(),
         clock_offset_ms: None,
+        failed_creates: Vec::new(),
         connected_at: Timestamp::default(),
         address: SourceAddr("agent".into()),
     }

@@ -118,6 +118,7 @@ fn apply(world: &mut World, file: &str, allows_data_loss: bool) -> Vec<String> {
         can_view: &|_| true,
         is_connected: &|id| !world.disconnected.contains(id),
         used_bytes: &|_, _| None,
+        disks: &|agent| world.disks_of(agent),
     };
     let plan = Catalog::default().plan(&world.state, &items, context);
     if !plan.refusals.is_empty() {

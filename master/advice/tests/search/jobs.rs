@@ -83,6 +83,7 @@ impl Cluster {
             can_view: &|_| true,
             is_connected: &|id| self.is_connected(id),
             used_bytes: &|_, _| None,
+            disks: &|_| Default::default(),
         };
         let plan = Catalog::default().plan(self.state(), &items, context);
         if let Some((item, refusal)) = plan.refusals.first() {
@@ -206,7 +207,8 @@ impl Cluster {
     pub(crate) fn start_job(&mut self, action: JobAction) -> Result<(), String> {
         let away = self.world.disconnected.iter().map(|id| (id.clone(), Unusable::Disconnected));
         let (service, unusable) = ("db".to_owned(), away.collect());
-        let request = JobRequest { service, role: role(), action, unusable };
+        let request =
+            JobRequest { service, role: role(), action, unusable, disks: Default::default() };
         self.try_apply(CommandKind::Backup(BackupCommand::Start(Box::new(request))))
     }
 

@@ -57,14 +57,15 @@ impl<'a> Affinity<'a> {
         Some(Self { state, role, related, with_replicas })
     }
 
-    /// Returns a key that sorts better targets first. Its last part counts the role's reservations.
-    pub(super) fn rank(&self, agent: &Agent) -> (usize, bool, usize) {
+    /// Returns two keys that sort better targets first: one for the agents to join, and one for the
+    /// replicas and the number of the role's reservations.
+    pub(super) fn rank(&self, agent: &Agent) -> (usize, (bool, usize)) {
         let position = self.related.iter().position(|it| **it == agent.checkpoint_id);
         let held = agent.movable_reservations().into_iter();
         let held = held.filter(|it| it.last().is_some_and(|top| top.role == *self.role));
         let incoming = self.state.running_moves().filter(|it| it.target == agent.checkpoint_id);
         let count = held.count() + incoming.filter(|it| it.role == *self.role).count();
-        (position.unwrap_or(usize::MAX), self.with_replicas.contains(&agent.id), count)
+        (position.unwrap_or(usize::MAX), (self.with_replicas.contains(&agent.id), count))
     }
 }
 

@@ -278,7 +278,13 @@ fn accepted(
     unusable: BTreeMap<AgentId, Unusable>,
 ) -> Option<BackupCommand> {
     let (service, role) = (service.name().to_owned(), service.definition.role.clone());
-    let command = BackupCommand::Start(Box::new(JobRequest { service, role, action, unusable }));
+    let command = BackupCommand::Start(Box::new(JobRequest {
+        service,
+        role,
+        action,
+        unusable,
+        disks: BTreeMap::new(),
+    }));
     // A refused request would be logged every second.
     state.dry_run_command(&BTreeMap::new(), &CommandKind::Backup(command.clone())).ok()?;
     Some(command)

@@ -5,14 +5,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent_protocol::transfer::{Scheme, Secret};
+use agent_protocol::usage::size_bytes;
 use resources::cluster::capability::Features;
 use resources::types::id::AgentId;
 
 use super::affinity::Affinity;
+use crate::state::command::level;
 use crate::state::command::moves::{CopyOptions, MoveCommand, MoveRequest, MoveSubject};
 use crate::state::command::service::Disruption;
 use crate::state::jobs::drains::DrainJob;
 use crate::state::placement::choice::{Chooser, Miss, Unmet};
+use crate::state::placement::disks::Disks;
 use crate::state::services::definition::Placement;
 use crate::state::services::holdings::owner;
 use crate::state::{Agent, CommandKind, Message, Rejection, State};
@@ -31,6 +34,8 @@ pub struct Planner<'a> {
     pub scheme: &'a dyn Fn(&AgentId) -> Option<Scheme>,
     /// Returns the features of an agent that is connected.
     pub features: &'a dyn Fn(&AgentId) -> Option<Features>,
+    /// Returns the real condition of an agent's disks.
+    pub disks: &'a dyn Fn(&Agent) -> Disks,
 }
 
 fn refusal(agent_id: &AgentId, reason: String) -> Rejection {
@@ -74,9 +79,22 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns the agent with the most unreserved disk that can take a move, if possible with the
-    /// same port numbers. A reservation's affinity comes before both. Agents in `avoided` are the
-    /// last resort, and `only` excludes all others.
+    /// Returns the request for a move to an agent, with the disks that it should avoid there.
+    #[must_use]
+    pub fn with_target(self, wanted: &MoveRequest, target: AgentId) -> MoveRequest {
+        let agents = self.state.agent(&wanted.source).zip(self.state.agent(&target));
+        let agents = agents.filter(|_| self.state.level() >= level::REAL_DISKS);
+        let disks = agents.map(|(source, target)| {
+            let parts = source.resources_to_move(&wanted.subject);
+            let sizes = parts.iter().filter(|it| it.name == "disk").map(size_bytes);
+            (self.disks)(target).at_risk(sizes.fold(0, u64::saturating_add))
+        });
+        MoveRequest { target, target_disks: disks.unwrap_or_default(), ..wanted.clone() }
+    }
+
+    /// Returns the best agent that can take a move. A reservation joins its other parts first. Then
+    /// come the risk of the disks, the other replicas, the port numbers, the fit of MOUNT disks and
+    /// the unreserved disk. Agents in `avoided` are the last resort, and `only` excludes all others.
     ///
     /// # Errors
     /// Returns the rejection for the closest agent.
@@ -100,8 +118,12 @@ impl Planner<'_> {
             let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
             let free = disks.map(|disk| disk.value.quantity()).max();
             let renumbered = state.renumbered_ports(wanted, &agent.id).len();
-            let rank = affinity.as_ref().map(|it| it.rank(agent));
-            (avoided.contains(&&agent.id), rank, renumbered, Reverse(free))
+            let (joins, replicas) = affinity.as_ref().map(|it| it.rank(agent)).unzip();
+            // An agent without room is still tried, because a move back replaces the old copy.
+            let found = state.fit_of_move(wanted, agent, &(self.disks)(agent));
+            let (leaves_mount, fit) = found.unwrap_or_default();
+            let (risk, mounts) = ((found.is_none(), fit.risk), (leaves_mount, fit.excess_bytes));
+            (avoided.contains(&&agent.id), joins, risk, replicas, renumbered, mounts, Reverse(free))
         });
         let (constraints, any) = (state.constraints_of_move(wanted), Placement::default());
         let mut choosers =
@@ -123,7 +145,7 @@ impl Planner<'_> {
             choosers.clone().try_for_each(|it| it.check(agent)).map_err(|it| explain(agent, it))?;
             tries.set(tries.get() + 1);
             self.check_release(subject, &agent.id)?;
-            try_move(state, MoveRequest { target: agent.id.clone(), ..wanted.clone() })
+            try_move(state, self.with_target(wanted, agent.id.clone()))
         });
         found.map(|(agent, ())| agent.id.clone()).map_err(|closest| match (closest, only) {
             (Some((_, Miss::Refused(rejection))), _) => rejection,
@@ -169,8 +191,9 @@ impl Planner<'_> {
             scheme: (self.scheme)(source).ok_or_else(absent)?,
             secret: Secret::default(),
             overrides_budget: false,
+            target_disks: Disks::default(),
         };
-        Ok(MoveRequest { target: self.choose_target(&wanted, only, avoided)?, ..wanted })
+        Ok(self.with_target(&wanted, self.choose_target(&wanted, only, avoided)?))
     }
 
     /// Returns the next move of a drain. An instance that would wait for its budget goes last.

@@ -113,7 +113,12 @@ fn a_move_renumbers_only_what_it_must() {
     world.deploy(&json!({"instances": 1, "ports": {"a": "any", "b": 2}}));
     let (state, request) = (&world.state, move_to(&world, 1));
     assert_eq!(state.renumbered_ports(&request, &agent(1)), [(1, "a".to_owned())].into());
-    let planner = Planner { state, scheme: &|_| Some(Scheme::Http), features: &|_| None };
+    let planner = Planner {
+        state,
+        scheme: &|_| Some(Scheme::Http),
+        features: &|_| None,
+        disks: &|it| world.disks_of(it),
+    };
     assert_eq!(planner.choose_target(&request, None, &[]).unwrap(), agent(2));
     world.relocate(2);
     assert_eq!(world.each("ports"), json!([{"a": 1, "b": 2}]));

@@ -31,7 +31,7 @@ impl Rig {
     }
 
     /// Also checks that the catalog, which has seen other states, plans like a new one.
-    fn plan(&mut self, text: &str) -> Result<desired::Plan, String> {
+    pub(super) fn plan(&mut self, text: &str) -> Result<desired::Plan, String> {
         let (items, world) = (parse(text).map_err(|it| it.to_string())?, &self.world);
         let context = desired::Context {
             principal: world.principal.as_ref(),
@@ -39,6 +39,7 @@ impl Rig {
             can_view: &|_| true,
             is_connected: &|id| !world.disconnected.contains(id),
             used_bytes: &|_, _| Some(40 << 20),
+            disks: &|agent| world.disks_of(agent),
         };
         let plan = self.catalog.plan(&world.state, &items, context);
         assert_eq!(plan, Catalog::default().plan(&world.state, &items, context));

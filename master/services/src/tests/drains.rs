@@ -45,7 +45,12 @@ fn next(world: &World, source: u32) -> Result<DrainAction, String> {
     let state = &world.state;
     let source = state.agent(&agent(source)).unwrap();
     let job = state.drain_of(source).unwrap();
-    let planner = Planner { state, scheme: &|_| Some(Scheme::Http), features: &|_| None };
+    let planner = Planner {
+        state,
+        scheme: &|_| Some(Scheme::Http),
+        features: &|_| None,
+        disks: &|it| world.disks_of(it),
+    };
     match state.drain_step(source, job) {
         DrainStep::Move(due) => Ok(DrainAction::Move(planner.next_move(source, job, due)?.into())),
         DrainStep::Enter(DrainPhase::Stopping) => Ok(DrainAction::Advance),

@@ -238,7 +238,8 @@ fn an_agent_that_hangs_is_no_target_but_is_not_lost() {
     let mut recover = |home| {
         let (service, role) = ("db".to_owned(), Role::parse("data").unwrap());
         let unusable = [(agent(0), home), (agent(1), Unusable::Stalled)].into();
-        let request = JobRequest { service, role, action: RECOVER, unusable };
+        let request =
+            JobRequest { service, role, action: RECOVER, unusable, disks: BTreeMap::new() };
         world.try_apply(CommandKind::Backup(BackupCommand::Start(Box::new(request))))
     };
     assert!(recover(Unusable::Stalled).unwrap_err().contains("has lost no agent"));

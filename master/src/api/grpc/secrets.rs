@@ -113,6 +113,7 @@ fn restore_inputs(
         lapse: &|task| view.lapse(task),
         is_outdated: &|id| view.is_outdated(id),
         features: &|id| view.features(id),
+        disks: &|agent| view.disks(agent),
         now: view.now,
     };
     let viewer = Viewer::new(&app.config.authorizer, service.principal.as_ref());

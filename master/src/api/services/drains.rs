@@ -163,9 +163,11 @@ fn preview(
             state: &draft,
             scheme: &|id| view.transfer_scheme(id),
             features: &|id| view.features(id),
+            disks: &|agent| view.disks(agent),
         };
         let planned = planner.evacuate(&agent.id, subject, copy, wanted.target.as_ref(), &[])?;
         plan.warnings.extend(moves::warnings(&draft, &planned));
+        plan.warnings.extend(moves::disk_warning(view, &draft, &planned));
         plan.targets.insert(name, planned.target.to_string());
         apply(&mut draft, CommandKind::Move(MoveCommand::Start(Box::new(planned))))?;
     }

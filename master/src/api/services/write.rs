@@ -23,10 +23,10 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::advised::check_advised;
 use crate::api::write::{admin, rules};
 use crate::auth::{Action, Viewer};
-use crate::leader::{Consistency, View};
+use crate::leader::{Consistency, Mutation, View};
 use crate::services::file;
 use crate::services::instance::Context;
-use crate::services::preview::preview;
+use crate::services::preview::{disk_warning, preview};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::service::{
     Disruption, ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
@@ -144,12 +144,38 @@ pub(super) async fn execute(
             state::Response::Rejected(Rejection::Service { name: command.name.clone(), refusal })
         }
         Ok(()) if options.run_mode == RunMode::DryRun => {
+            app.handle.preview_space(|| Mutation::Admin(kind))?;
             return simulate(app, request, view, &mut State::clone(&view.state), command);
         }
         Ok(()) => admin::execute_cluster(app, request, options, kind).await?,
     };
     app.services.changed.notify_one();
-    describe(app, request, (&view.state, &command), response, false)
+    let mut result = describe(app, request, (&view.state, &command), response, false)?;
+    // The command is committed, so a failed read only costs the warning.
+    if may_add_instances(&command, &result)
+        && let Ok(after) = app.view(request, Consistency::Stale).await
+    {
+        result.differences.extend(warn_of_disks(app, request, view, &after.state, &command));
+    }
+    Ok(result)
+}
+
+fn may_add_instances(command: &ServiceCommand, result: &ServiceResponse) -> bool {
+    matches!(command.action, ServiceAction::Apply { .. } | ServiceAction::Scale { .. })
+        && result.change != schema::ServiceChange::Unchanged
+}
+
+/// Warns if new instances find no safe disk. It reads the agents from the view before the command,
+/// because the scheduler may have placed the instances since.
+fn warn_of_disks(
+    app: &App,
+    request: &ApiRequest,
+    before: &View,
+    after: &State,
+    command: &ServiceCommand,
+) -> Option<String> {
+    let service = after.service(&command.name)?;
+    app.facts(request, before).with_context(service, |it, _| disk_warning(it))
 }
 
 /// Applies a command to a copy of the state.
@@ -179,6 +205,9 @@ pub(super) fn simulate(
             .facts(request, view)
             .with_context(service, |it, _| preview(&Context { state, ..*it }));
         result.differences.extend(lines);
+    }
+    if may_add_instances(&command, &result) {
+        result.differences.extend(warn_of_disks(app, request, view, state, &command));
     }
     Ok(result)
 }

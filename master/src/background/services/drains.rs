@@ -23,6 +23,7 @@ fn due_steps(view: &View) -> Vec<CommandKind> {
         state: &view.state,
         scheme: &|id| view.transfer_scheme(id),
         features: &|id| view.features(id),
+        disks: &|agent| view.disks(agent),
     };
     let moving = view.state.drains().filter(|(_, job)| job.phase == DrainPhase::Moving);
     let steps = moving.filter_map(|(agent, job)| {

@@ -285,6 +285,7 @@ impl Driver {
             lapse: &|task| view.lapse(task),
             is_outdated: &|id| view.is_outdated(id),
             features: &|id| view.features(id),
+            disks: &|agent| view.disks(agent),
             now: view.now,
         };
         let counted = std::mem::take(&mut memory.counts);

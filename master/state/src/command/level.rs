@@ -166,3 +166,7 @@ pub const CLIENT_RECORDS: u32 = VOLUME_RECORDS;
 pub const ROTATED_SECRETS: u32 = VOLUME_RECORDS;
 /// Masters record that those of another incarnation have the agents (`agents/rivals.rs`).
 pub const RIVAL_STATUS: u32 = VOLUME_RECORDS;
+/// Moves and restores rank disks by the reports in their commands, and a restore takes the smallest
+/// MOUNT disk of all agents (`placement/disks.rs`). A declared volume whose CREATE fails leaves no
+/// reservation (`desired/failures.rs`).
+pub const REAL_DISKS: u32 = VOLUME_RECORDS;

@@ -12,6 +12,7 @@ use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 use super::level;
+use crate::values::Disks;
 
 /// A command that starts, advances or ends a move. Those of the leader are checked again when they
 /// are applied, so a late or repeated one does nothing.
@@ -110,6 +111,9 @@ pub struct MoveRequest {
     /// Whether the instance stops regardless of its disruption budget.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overrides_budget: bool,
+    /// The disks of the target that the copy should avoid. Cleared when the move starts.
+    #[serde(default, skip_serializing_if = "Disks::is_empty")]
+    pub target_disks: Disks,
 }
 
 /// The object of a move.
@@ -152,7 +156,10 @@ impl MoveCommand {
             } else {
                 matches!(self, Self::Drain(_, DrainAction::Start(it)) if it.moves_reservations())
             };
-        if matches!(self, Self::Drain(_, DrainAction::Start(it)) if it.target.is_some()) {
+        if matches!(self, Self::Start(it) | Self::Drain(_, DrainAction::Move(it)) if !it.target_disks.is_empty())
+        {
+            level::REAL_DISKS
+        } else if matches!(self, Self::Drain(_, DrainAction::Start(it)) if it.target.is_some()) {
             level::AGENT_CHOICE
         } else if has_reservations {
             level::WHOLE_RESERVATIONS

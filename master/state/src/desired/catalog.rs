@@ -41,6 +41,8 @@ pub(super) enum Key {
     Destroying(Subject),
     /// An unreserved and unused amount.
     Free(String, Reverse<Scalar>),
+    /// The size of an unreserved MOUNT disk.
+    Mount(Scalar),
 }
 
 /// Returns the item of this kind that a resource's bottom reservation was made for.
@@ -78,6 +80,8 @@ fn keys(agent: &Agent) -> Vec<Key> {
     }
     let Room(free) = Room::unreserved(agent);
     keys.extend(free.iter().map(|it| Key::Free(it.name.to_string(), Reverse(it.value.quantity()))));
+    let mounts = free.iter().filter(|it| it.is_indivisible());
+    keys.extend(mounts.map(|it| Key::Mount(it.value.quantity())));
     keys
 }
 
@@ -167,5 +171,13 @@ impl Catalog {
     pub(super) fn roomiest(&self, name: String, least: Scalar) -> impl Iterator<Item = &Agent> {
         let most = Scalar::from_milli(i64::MAX);
         self.between(Key::Free(name.clone(), Reverse(most)), Key::Free(name, Reverse(least)))
+    }
+
+    /// Returns the free MOUNT disks of at least this size with their agents, smallest first.
+    pub(super) fn mounts(&self, least: Scalar) -> impl Iterator<Item = (Scalar, &Agent)> {
+        self.agents.range((Key::Mount(least), None)..).map_while(|(key, agent_id)| {
+            let Key::Mount(size) = key else { return None };
+            Some((*size, &**self.version.get(agent_id.as_ref()?)?))
+        })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use resources::resource::stack::Stack;
-use resources::resource::value::Value;
+use resources::resource::value::{Scalar, Value};
 use resources::resource::{Label, Labels, Reservation, ReservationKind, Resource};
 use resources::types::id::{Principal, VolumeId};
 
@@ -61,6 +61,11 @@ impl Item {
 
     pub(super) fn and_nested(&self) -> impl Iterator<Item = &Self> {
         [self].into_iter().chain(self.nested())
+    }
+
+    /// Returns its own amount of disk and the sizes of its volumes.
+    pub(super) fn disk_sizes(&self) -> impl Iterator<Item = Scalar> {
+        self.and_nested().filter_map(|it| Some(it.amounts.get("disk")?.quantity()))
     }
 
     /// Returns whether it asks for no resources.

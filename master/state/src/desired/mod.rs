@@ -1,7 +1,8 @@
 //! The desired state of volumes and reservations (see docs/start/reservations.md).
 //!
 //! The leader plans a file on a snapshot, authorizes the resulting operations, and proposes them.
-//! Only this file is part of `apply`, so the planner can change without a feature level.
+//! Only this file and `failures.rs` are part of `apply`, so the planner can change without a
+//! feature level.
 //!
 //! A plan is rejected, and then made again, if another declaration has changed the state since its
 //! snapshot. So two callers never create one item twice, even on different agents or under
@@ -15,10 +16,12 @@
 //! - `locate.rs`: finds the present resources of an item
 //! - `place.rs`: chooses agents, finds drift and records placements
 //! - `steps.rs`: the operations that change one item
+//! - `failures.rs`: releases what was reserved for a volume whose CREATE has failed
 //! - `refusal.rs`: the reasons for which an item is refused
 
 mod batches;
 mod catalog;
+mod failures;
 mod item;
 mod locate;
 mod place;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use agent_protocol::usage::bytes_of;
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
 use resources::resource::value::Scalar;
@@ -15,9 +16,39 @@ use super::{DeclaredPlacement, Item, ItemChange, ItemReport, Obstacle, Placement
 use crate::Agent;
 use crate::command::level;
 use crate::placement::choice::{Chooser, Miss};
+use crate::placement::disks::{DiskPicker, Disks, Fit, Risk};
 use crate::values::Spread;
 
 static NO_DOMAINS: BTreeSet<String> = BTreeSet::new();
+
+/// The agents with a MOUNT disk that may fit an item no better than the best so far, before the
+/// search ends. Only an item with several volumes can have any.
+const EQUAL_FITS_MAX: usize = 8;
+
+/// One way to place the new items of a file. Each is greedy, and can miss what another one finds.
+#[derive(Clone, Copy)]
+pub(super) struct Strategy {
+    pub(super) takes_largest_first: bool,
+    /// Whether the real condition of the disks counts.
+    avoids_risks: bool,
+    /// Whether the MOUNT disks of all agents are compared, and not only those of the first.
+    compares_mounts: bool,
+}
+
+impl Strategy {
+    pub(super) const BEST: Self =
+        Self { takes_largest_first: true, avoids_risks: true, compares_mounts: true };
+    /// Tried in turn if an item finds no room. So no report can cause a refusal, and a file that
+    /// fits in its written order on the agents with the most unreserved resources is accepted.
+    pub(super) const FALLBACKS: [Self; 3] = [
+        Self { takes_largest_first: false, ..Self::BEST },
+        Self { avoids_risks: false, ..Self::BEST },
+        Self { takes_largest_first: false, avoids_risks: false, compares_mounts: false },
+    ];
+}
+
+/// An agent that can take an item.
+type Candidate<'a> = (&'a Agent, Fit);
 
 /// The members of a spread group, and their failure domains.
 #[derive(Default)]
@@ -124,16 +155,26 @@ impl Planner<'_> {
     fn choose(&self, item: &Item, stack: &Stack) -> Result<AgentId, Refusal> {
         let amounts = || item.nested().iter().chain([item]).flat_map(|it| &it.amounts);
         let (first, least) = amounts().next().expect("the item is not empty");
-        // A connection is only preferred, because no agent has one right after a failover.
-        let preferred = self.catalog.roomiest(first.clone(), least.quantity()).filter(|it| {
-            (self.context.is_connected)(&it.id) && self.draft.unavailability(&it.info).is_none()
-        });
+        let roomiest = || self.catalog.roomiest(first.clone(), least.quantity());
+        let preferred = || roomiest().filter(|it| self.is_preferred(it));
         // An agent that has too little unreserved may have a parent reservation, or be the closest.
         let others = self.catalog.roomiest(first.clone(), Scalar::from_milli(0));
-        let candidates = preferred.chain(others).chain(self.draft.agents());
+        let candidates = preferred().chain(others).chain(self.draft.agents());
         let chooser = self.chooser(item, false);
         let closest = match chooser.choose(candidates, |it| self.check_fit(item, it, stack)) {
-            Ok((agent, ())) => return Ok(agent.id.clone()),
+            Ok(found) => {
+                let attempt = |agent: &Agent| {
+                    chooser.check(agent).ok().and_then(|()| self.check_fit(item, agent, stack).ok())
+                };
+                let mut best = self.safest(item, found, preferred(), attempt);
+                if best.1.risk.fault.is_some() {
+                    // Scheduled maintenance is better than a CREATE that fails.
+                    let connected = roomiest().filter(|it| (self.context.is_connected)(&it.id));
+                    let other = self.safest(item, best, connected, attempt);
+                    best = if other.1.risk.fault.is_none() { other } else { best };
+                }
+                return Ok(self.tightest(item, best, attempt).0.id.clone());
+            }
             Err(None) => String::new(),
             Err(Some((agent, Miss::Placement(unmet)))) => {
                 format!("; the closest, {}, {unmet}", agent.id)
@@ -144,13 +185,76 @@ impl Planner<'_> {
         Err(Refusal::NoAgent(Vec::from_iter(needs).join(", "), closest))
     }
 
-    /// Checks that an agent can take a new item with all its volumes.
+    /// A connection is only preferred, because no agent has one right after a failover.
+    fn is_preferred(&self, agent: &Agent) -> bool {
+        (self.context.is_connected)(&agent.id) && self.draft.unavailability(&agent.info).is_none()
+    }
+
+    /// Returns the first agent whose disks have the least risk for an item.
+    fn safest<'a>(
+        &self,
+        item: &Item,
+        mut best: Candidate<'a>,
+        mut others: impl Iterator<Item = &'a Agent>,
+        attempt: impl Fn(&Agent) -> Option<Fit>,
+    ) -> Candidate<'a> {
+        let bytes = item.disk_sizes().max().map(bytes_of);
+        while best.1.risk.exists()
+            && let Some(agent) = others.next()
+        {
+            // The bound is much cheaper than a trial, and a full agent is met for every item.
+            if self.with_disks(agent, |it| it.least_risk(bytes)) < best.1.risk
+                && let Some(fit) = attempt(agent).filter(|it| it.risk < best.1.risk)
+            {
+                best = (agent, fit);
+            }
+        }
+        best
+    }
+
+    /// Returns the agent on which an item leaves the least of its MOUNT disks unused.
+    fn tightest<'a>(
+        &'a self,
+        item: &Item,
+        mut best: Candidate<'a>,
+        attempt: impl Fn(&Agent) -> Option<Fit>,
+    ) -> Candidate<'a> {
+        let is_open = self.strategy.compares_mounts && best.1.excess_bytes > 0;
+        let Some(largest) = item.disk_sizes().max().filter(|_| is_open) else { return best };
+        let mut equal_fits = 0;
+        for (size, agent) in self.catalog.mounts(largest) {
+            let excess = bytes_of(size.saturating_sub(largest));
+            if excess >= best.1.excess_bytes || equal_fits == EQUAL_FITS_MAX {
+                break;
+            }
+            if self.is_preferred(agent) || !self.is_preferred(best.0) {
+                match attempt(agent) {
+                    Some(fit) if fit < best.1 => best = (agent, fit),
+                    Some(fit) if fit.risk == best.1.risk => equal_fits += 1,
+                    Some(_) | None => {}
+                }
+            }
+        }
+        best
+    }
+
+    fn with_disks<T>(&self, agent: &Agent, read: impl FnOnce(&Disks) -> T) -> T {
+        let mut known = self.disks.borrow_mut();
+        read(known.entry(agent.id.clone()).or_insert_with(|| (self.context.disks)(agent)))
+    }
+
+    /// Returns the picker for one item on an agent.
+    pub(super) fn picker(&self, agent: &Agent) -> DiskPicker {
+        DiskPicker::new(self.with_disks(agent, Disks::clone), self.strategy.avoids_risks)
+    }
+
+    /// Checks that an agent can take a new item with all its volumes, and ranks its disks.
     pub(super) fn check_fit(
         &self,
         item: &Item,
         agent: &Agent,
         stack: &Stack,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Fit, Refusal> {
         let has_copy = item.and_nested().filter(|it| !it.is_absent).any(|own| {
             // A new reservation without a name would merge with another of the same stack.
             let is_copy = |it: &Resource| match own.stack {
@@ -162,10 +266,11 @@ impl Planner<'_> {
         let obstacle = Obstacle::of(agent, &[])
             .or_else(|| (!agent.activation.is_active()).then_some(Obstacle::Inactive))
             .or_else(|| has_copy.then_some(Obstacle::OldCopy));
-        match obstacle {
-            Some(it) => Err(Refusal::Unfit(agent.id.clone(), it)),
-            None => item.check_room(agent, stack),
-        }
+        obstacle.map_or(Ok(()), |it| Err(Refusal::Unfit(agent.id.clone(), it)))?;
+        let mut picker = self.picker(agent);
+        item.check_room(agent, stack, &mut picker)?;
+        let risk = if self.strategy.avoids_risks { picker.fit().risk } else { Risk::default() };
+        Ok(Fit { risk, ..picker.fit() })
     }
 
     /// Returns the first key of an existing item that its site does not meet.

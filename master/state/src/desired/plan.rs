@@ -10,15 +10,16 @@ use resources::types::role::Role;
 use serde::Serialize;
 
 use super::locate::Home;
+use super::place::Strategy;
 use super::planner::Planner;
 use super::steps::sum;
 use super::{
     Catalog, Declaration, DeclaredPlacement, Item, ItemChange, ItemKind, ItemName, ItemReport,
     PlacementKey, Refusal,
 };
-use crate::State;
 use crate::operations::transactions::extended_stack;
-use crate::values::{Loss, SafeguardAction, VolumeName};
+use crate::values::{Disks, Loss, SafeguardAction, VolumeName};
+use crate::{Agent, State};
 
 /// The inputs of a plan that the state lacks.
 #[derive(Clone, Copy)]
@@ -33,6 +34,8 @@ pub struct Context<'a> {
     pub is_connected: &'a dyn Fn(&AgentId) -> bool,
     /// The last measured usage of a volume.
     pub used_bytes: &'a dyn Fn(&AgentId, &Resource) -> Option<u64>,
+    /// The real condition of an agent's disks.
+    pub disks: &'a dyn Fn(&Agent) -> Disks,
 }
 
 /// The changes that bring the state to that of a file.
@@ -136,12 +139,36 @@ pub fn reversals(
 impl Catalog {
     /// Plans the items of a file. Nothing may be applied if the plan has a refusal.
     pub fn plan(&mut self, state: &State, items: &[Item], context: Context<'_>) -> FilePlan {
-        let mut planner = Planner::new(self, state, items, context);
+        let refused = |plan: &FilePlan| {
+            plan.refusals.iter().filter(|it| !matches!(it.1, Refusal::DataLoss(_))).count()
+        };
+        let mut best = self.plan_with(Strategy::BEST, state, items, context);
+        for strategy in Strategy::FALLBACKS {
+            if !best.refusals.iter().any(|it| it.1.may_depend_on_placement()) {
+                break;
+            }
+            // Among equal failures the last one is reported, which no report has influenced.
+            let other = self.plan_with(strategy, state, items, context);
+            if refused(&other) <= refused(&best) {
+                best = other;
+            }
+        }
+        best
+    }
+
+    fn plan_with(
+        &mut self,
+        strategy: Strategy,
+        state: &State,
+        items: &[Item],
+        context: Context<'_>,
+    ) -> FilePlan {
+        let mut planner = Planner { strategy, ..Planner::new(self, state, items, context) };
         let awaited = planner.catalog.unconfirmed(items);
         // An item that is refused here is refused again in its turn.
         let homes = items.iter().map(|item| (item, planner.home(item, None).ok().flatten()));
         let mut order: Vec<(usize, (&Item, Option<Home>))> = homes.enumerate().collect();
-        order.sort_by_cached_key(|(_, (item, home))| rank(state, item, home.as_ref()));
+        order.sort_by_cached_key(|(_, (item, home))| rank(state, item, home.as_ref(), strategy));
         if items.iter().any(|it| it.placement.group.is_some()) {
             let sites =
                 order.iter().filter_map(|(_, (item, it))| Some((*item, &it.as_ref()?.site)));
@@ -203,8 +230,9 @@ impl Catalog {
     }
 }
 
-/// Items that free resources go first, then those with the least choice of agents.
-fn rank(state: &State, item: &Item, home: Option<&Home>) -> impl Ord + use<> {
+/// Items that free resources go first, then those with the least choice of agents, and the largest
+/// of them.
+fn rank(state: &State, item: &Item, home: Option<&Home>, strategy: Strategy) -> impl Ord + use<> {
     let old = sum(home.iter().flat_map(|it| &it.parts).filter(|it| item.counts(it)));
     let agent = home.and_then(|it| state.agent(&it.site.agent_id));
     let grows =
@@ -219,7 +247,11 @@ fn rank(state: &State, item: &Item, home: Option<&Home>) -> impl Ord + use<> {
     let is_later = (item.name.kind == ItemKind::Volume) == grows;
     // A refinement changes the amounts of its parent, which must therefore follow it.
     let depth = item.stack.as_ref().map_or(1, |it| it.len());
-    (Reverse(depth), grows, home.is_none().then_some(choice), is_later)
+    let size = strategy.takes_largest_first.then(|| {
+        let disk = item.disk_sizes().fold(0, |sum: i64, it| sum.saturating_add(it.milli()));
+        Reverse((disk, item.amounts.values().next().map(|it| it.quantity())))
+    });
+    (Reverse(depth), grows, home.is_none().then_some((choice, size)), is_later)
 }
 
 /// Warns of each volume that is not on the agent of the reservation with the same name.

@@ -1,6 +1,7 @@
 //! Plans one item after the other on a copy of the state, so that each sees the room that the
 //! earlier ones have left, and a failing check names its item.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
@@ -14,7 +15,7 @@ use resources::types::role::Role;
 
 use super::catalog::Subject;
 use super::locate::{Home, Parent, Site};
-use super::place::Group;
+use super::place::{Group, Strategy};
 use super::steps::{Steps, amount, differences, sum};
 use super::{
     Catalog, Context, Item, ItemChange, ItemKind, ItemName, ItemPlan, ItemReport, Obstacle,
@@ -23,6 +24,7 @@ use super::{
 use crate::command::{Rejection, level};
 use crate::hooks::reserving_service;
 use crate::operations::transactions::placeholder_id;
+use crate::placement::disks::{DiskPicker, Disks};
 use crate::reservations::safeguards::Safeguard;
 use crate::reservations::volumes::Loss;
 use crate::values::{Member, SafeguardAction, TransactionId, name};
@@ -30,6 +32,9 @@ use crate::{Agent, Moment, State};
 
 pub(super) struct Planner<'a> {
     pub(super) context: Context<'a>,
+    pub(super) strategy: Strategy,
+    /// The disks of the agents that have been candidates, with the volumes planned since.
+    pub(super) disks: RefCell<BTreeMap<AgentId, Disks>>,
     /// Reflects `draft`.
     pub(super) catalog: &'a mut Catalog,
     pub(super) draft: State,
@@ -45,7 +50,7 @@ pub(super) struct Planner<'a> {
     /// The refusals, each with the position of its item.
     pub(super) refusals: Vec<(usize, ItemName, Refusal)>,
     pub(super) losses: Vec<(ItemName, String)>,
-    operation_count: usize,
+    pub(super) operation_count: usize,
 }
 
 impl ItemReport {
@@ -63,6 +68,12 @@ impl ItemReport {
         let earlier = self.warning.take().map(|it| format!("{it}; it ")).unwrap_or_default();
         self.warning = Some(earlier + text);
     }
+
+    fn warn_of_disk(&mut self, agent_id: &AgentId, picker: &DiskPicker) {
+        if let Some(warning) = picker.fit().risk.warning() {
+            self.add_warning(&format!("is placed on agent {agent_id}, {warning}"));
+        }
+    }
 }
 
 impl<'a> Planner<'a> {
@@ -75,6 +86,8 @@ impl<'a> Planner<'a> {
         catalog.refresh(state);
         Self {
             context,
+            strategy: Strategy::BEST,
+            disks: RefCell::default(),
             selected: catalog.selected(items),
             catalog,
             draft: state.clone(),
@@ -183,7 +196,7 @@ impl<'a> Planner<'a> {
         match parent {
             _ if item.is_empty() => Ok(None),
             Some((_, site)) => {
-                self.check_fit(item, self.agent(site), &site.stack).map(|()| Some(site.clone()))
+                self.check_fit(item, self.agent(site), &site.stack).map(|_| Some(site.clone()))
             }
             None => {
                 // An existing volume would otherwise only make its agent unfit.
@@ -258,7 +271,8 @@ impl<'a> Planner<'a> {
         report: &mut ItemReport,
     ) -> Result<(), Refusal> {
         let (agent, agent_id) = (self.agent(site), &site.agent_id);
-        let steps = item.volume_steps(agent, &site.stack, old, is_nested);
+        let mut picker = if old.is_none() { self.picker(agent) } else { DiskPicker::default() };
+        let steps = item.volume_steps(agent, &site.stack, old, is_nested, &mut picker);
         let Steps { operations, result } =
             self.unless_blocked(site, old.as_slice(), steps, report)?;
         let was_protected = old.and_then(|it| agent.safeguard(it)) == Some(&Safeguard::Protected);
@@ -288,6 +302,7 @@ impl<'a> Planner<'a> {
             self.losses.push((item.name.clone(), loss));
         }
         report.differences.extend(lines);
+        report.warn_of_disk(agent_id, &picker);
         if let Some((is_on, volume)) = protection {
             let action = if is_on { SafeguardAction::Protect } else { SafeguardAction::Unprotect };
             let checked = self.draft.check_safeguard(agent_id, slice::from_ref(volume), action);
@@ -332,7 +347,9 @@ impl<'a> Planner<'a> {
             return Err(Refusal::HoldsVolume(id.to_string()));
         }
         parts.retain(|it| item.counts(it));
-        let steps = item.set_amounts(agent, &site.stack, &parts);
+        let takes_disk = old.is_empty() && item.amounts.contains_key("disk");
+        let mut picker = if takes_disk { self.picker(agent) } else { DiskPicker::default() };
+        let steps = item.set_amounts(agent, &site.stack, &parts, &mut picker);
         let Steps { operations, result } = self.unless_blocked(site, &parts, steps, report)?;
         let before = sum(old.iter().filter(|it| item.counts(it)));
         let lines = differences(ItemKind::Reservation, &before, &sum(&result));
@@ -351,6 +368,7 @@ impl<'a> Planner<'a> {
             self.losses.push((item.name.clone(), loss));
         }
         report.differences.extend(lines);
+        report.warn_of_disk(&site.agent_id, &picker);
         report.change = change(old.is_empty(), item);
         Ok(())
     }
@@ -395,6 +413,13 @@ impl<'a> Planner<'a> {
             self.draft.refresh_sums();
         }
         self.catalog.refresh(&self.draft);
+        if let Some(disks) = self.disks.get_mut().get_mut(agent_id) {
+            for member in &members {
+                if let Operation::Create { volumes } = &member.operation {
+                    volumes.iter().for_each(|it| disks.promise(it, size_bytes(it)));
+                }
+            }
+        }
         self.operation_count += members.len();
         let operations = Vec::from_iter(members.into_iter().map(|it| (it.agent_id, it.operation)));
         self.step.names_owners |= !reversals(&operations, caller).is_empty();

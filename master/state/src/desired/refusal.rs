@@ -118,6 +118,19 @@ impl Obstacle {
 }
 
 impl Refusal {
+    /// Returns whether other agents or disks for the new items of the file might avoid it.
+    pub(super) const fn may_depend_on_placement(&self) -> bool {
+        // A team's quota counts whole MOUNT disks, and the state checks it.
+        matches!(
+            self,
+            Self::NoAgent(..)
+                | Self::NoRoom(..)
+                | Self::Unmet(..)
+                | Self::Unfit(..)
+                | Self::Rejected(..)
+        )
+    }
+
     /// Returns one sentence on what to do next.
     #[must_use]
     pub const fn hint(&self) -> &'static str {

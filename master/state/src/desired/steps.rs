@@ -14,6 +14,7 @@ use super::catalog::labelled;
 use super::{Amounts, Item, ItemKind, Refusal};
 use crate::Agent;
 use crate::command::service::definition::Volume;
+use crate::placement::disks::DiskPicker;
 use crate::placement::room::{Room, Want};
 
 /// Operations, and the item's resources after them.
@@ -137,9 +138,10 @@ impl Item {
         stack: &Stack,
         old: Option<&Resource>,
         is_nested: bool,
+        picker: &mut DiskPicker,
     ) -> Result<Steps, Refusal> {
         match (old, self.amounts.get("disk")) {
-            (None, Some(size)) => self.create(agent, stack, size),
+            (None, Some(size)) => self.create(agent, stack, size, picker),
             (Some(volume), Some(size)) => self.resize(agent, volume, size, is_nested),
             (Some(volume), None) => {
                 let mut operations = vec![Operation::Destroy { volumes: vec![volume.clone()] }];
@@ -151,18 +153,23 @@ impl Item {
     }
 
     /// Checks that an agent has room for a new item and all its volumes at once.
-    pub(super) fn check_room(&self, agent: &Agent, stack: &Stack) -> Result<(), Refusal> {
+    pub(super) fn check_room(
+        &self,
+        agent: &Agent,
+        stack: &Stack,
+        picker: &mut DiskPicker,
+    ) -> Result<(), Refusal> {
         if self.name.kind == ItemKind::Volume {
-            return self.volume_steps(agent, stack, None, false).map(drop);
+            return self.volume_steps(agent, stack, None, false, picker).map(drop);
         }
         let mut trial = agent.clone();
         for (_, volume) in self.nested_in_order(agent) {
-            for operation in volume.volume_steps(&trial, stack, None, true)?.operations {
+            for operation in volume.volume_steps(&trial, stack, None, true, picker)?.operations {
                 operation.consumed().iter().for_each(|it| trial.total.subtract(it));
                 operation.converted().iter().for_each(|it| trial.total.add(it));
             }
         }
-        self.set_amounts(&trial, stack, &[]).map(drop)
+        self.set_amounts(&trial, stack, &[], picker).map(drop)
     }
 
     /// Returns whether a volume needs more of an agent's disk than it has.
@@ -203,6 +210,7 @@ impl Item {
         stack: &Stack,
         depth: usize,
         size: &Value,
+        picker: &mut DiskPicker,
     ) -> Result<Resource, Refusal> {
         let (wanted, mut largest) = (self.wanted_disk(size), None);
         for depth in (static_depth(stack)..=depth).rev() {
@@ -213,7 +221,7 @@ impl Item {
                 let disks = Vec::from_iter(disks.map(|it| under(it, stack, depth)));
                 Room(agent.usable(&disks).map(Resource::to_unreserved))
             };
-            if let Some(disk) = room.take(Want::Disk(&wanted)) {
+            if let Some(disk) = room.take_with(Want::Disk(&wanted), picker) {
                 return Ok(under(&disk, stack, depth));
             }
             let disks = room.0.iter().filter(|it| it.name == "disk" && wanted.allows(it));
@@ -225,9 +233,15 @@ impl Item {
         Err(Refusal::NoRoom(agent.id.clone(), needed, free))
     }
 
-    fn create(&self, agent: &Agent, stack: &Stack, size: &Value) -> Result<Steps, Refusal> {
+    fn create(
+        &self,
+        agent: &Agent,
+        stack: &Stack,
+        size: &Value,
+        picker: &mut DiskPicker,
+    ) -> Result<Steps, Refusal> {
         let id = self.volume_id().expect("the reader of the file has checked it");
-        let found = self.find_disk(agent, stack, stack.len(), size)?;
+        let found = self.find_disk(agent, stack, stack.len(), size, picker)?;
         let disk = Resource { reservations: stack.clone(), ..found.clone() };
         let mut operations =
             if found == disk { Vec::new() } else { reserve(agent, slice::from_ref(&disk), true)? };
@@ -297,6 +311,7 @@ impl Item {
         agent: &Agent,
         stack: &Stack,
         parts: &[&Resource],
+        picker: &mut DiskPicker,
     ) -> Result<Steps, Refusal> {
         let excess = |more: &Amounts, less: &Amounts| -> Vec<Resource> {
             let resources = more.iter().map(|(name, value)| {
@@ -318,7 +333,7 @@ impl Item {
             // A MOUNT disk is taken whole, so it may be larger than the file says.
             let mut disks = parts.iter().filter(|it| it.name == "disk");
             if let Some(disk) = added.iter_mut().find(|it| it.name == "disk") {
-                let found = self.find_disk(agent, stack, stack.len() - 1, &disk.value)?;
+                let found = self.find_disk(agent, stack, stack.len() - 1, &disk.value, picker)?;
                 *disk = Resource { reservations: stack.clone(), ..found };
             } else if let Some((new, old)) = new.get_mut("disk").zip(old.get("disk"))
                 && disks.all(|it| {
@@ -326,6 +341,10 @@ impl Item {
                 })
             {
                 new.clone_from(old);
+            }
+        } else {
+            for resource in &added {
+                picker.note_taken(resource, resource.value.quantity());
             }
         }
         let mut operations = reserve(agent, &added, true)?;

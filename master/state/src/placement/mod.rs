@@ -3,9 +3,11 @@
 //! disks.
 //!
 //! - `choice.rs`: chooses an agent under placement constraints
+//! - `disks.rs`: ranks disks by their real condition
 //! - `room.rs`: picks free resources on that agent
 
 pub mod choice;
+pub mod disks;
 pub mod room;
 
 use std::path::Path;

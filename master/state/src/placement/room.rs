@@ -1,5 +1,5 @@
 //! Picks an agent's free resources for an item or an instance. Files, jobs and the scheduler all
-//! place with [`Room::take`].
+//! place with [`Room::take_with`].
 
 use std::cmp::Reverse;
 
@@ -7,6 +7,7 @@ use resources::resource::value::{Range, Ranges, Value};
 use resources::resource::{DiskSourceKind, ReservationKind, Resource};
 use resources::set::Resources;
 
+use super::disks::DiskPicker;
 use crate::Agent;
 use crate::command::service::definition::Volume;
 
@@ -52,35 +53,45 @@ impl Room {
     }
 
     /// Removes and returns the best match. A MOUNT disk is taken whole.
-    pub fn take(&mut self, want: Want<'_>) -> Option<Resource> {
+    pub fn take_with(&mut self, want: Want<'_>, picker: &mut DiskPicker) -> Option<Resource> {
+        let amount = match want {
+            Want::Exact(original) | Want::Like { original, .. } => original.value.quantity(),
+            Want::Disk(volume) => volume.size,
+        };
+        let risk = |it: &Resource| picker.rank(it, amount);
         let taken = match want {
             Want::Exact(resource) => self.0.contains_one(resource).then(|| resource.clone()),
             Want::Disk(volume) => {
                 let wanted = Resource::plain("disk", Value::Scalar(volume.size));
                 let rank = |kind: Option<_>| (kind.is_some(), kind == Some(DiskSourceKind::Mount));
-                self.best(&wanted, Some(volume), &[], rank)
+                self.best(&wanted, Some(volume), &[], |it| (risk(it), rank(disk_kind(it))))
             }
             Want::Like { original, chooser, avoided } => {
-                self.best(original, chooser, avoided, |kind| kind != disk_kind(original))
+                self.best(original, chooser, avoided, |it| {
+                    (risk(it), disk_kind(it) != disk_kind(original))
+                })
             }
         }?;
         self.0.subtract(&taken);
+        picker.note_taken(&taken, amount);
         Some(taken)
     }
 
-    /// Prefers what is reserved already, then the kind of disk with the lowest rank, then the
-    /// smallest MOUNT disk.
+    /// Removes and returns exactly this resource.
+    pub(crate) fn take(&mut self, resource: &Resource) -> Option<Resource> {
+        self.take_with(Want::Exact(resource), &mut DiskPicker::default())
+    }
+
+    /// Prefers what is reserved already, then the lowest rank, then the smallest MOUNT disk.
     fn best<R: Ord>(
         &self,
         wanted: &Resource,
         chooser: Option<&Volume>,
         avoided: &[Ranges],
-        rank: impl Fn(Option<DiskSourceKind>) -> R,
+        rank: impl Fn(&Resource) -> R,
     ) -> Option<Resource> {
         let fitting = self.candidates(wanted, chooser).filter_map(|it| cut(it, wanted, avoided));
-        fitting.min_by_key(|it| {
-            (Reverse(it.reservations.len()), rank(disk_kind(it)), it.value.quantity())
-        })
+        fitting.min_by_key(|it| (Reverse(it.reservations.len()), rank(it), it.value.quantity()))
     }
 
     /// Returns the free entries that dynamic reservations can turn into the wanted resource. A

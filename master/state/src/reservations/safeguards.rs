@@ -71,7 +71,8 @@ impl Agent {
         })
     }
 
-    pub(crate) fn is_trashed(&self, resource: &Resource) -> bool {
+    #[must_use]
+    pub fn is_trashed(&self, resource: &Resource) -> bool {
         self.safeguard(resource).is_some_and(|it| it.kind() == SafeguardKind::Trashed)
     }
 

@@ -5,6 +5,7 @@
 //! - `clients.rs`: the reports of timers, and announced addresses
 //! - `operations.rs`: operations, transactions, membership changes and tasks
 //! - `desired.rs`: planned changes to a desired state
+//! - `disks.rs`: the real condition of an agent's disks
 //! - `drills.rs`: the steps and results of live drills, and the causes of elections
 //! - `keys.rs`: idempotency keys
 //! - `placement.rs`: constraints on agents and disks
@@ -18,6 +19,7 @@
 mod agents;
 mod clients;
 mod desired;
+mod disks;
 mod drills;
 mod keys;
 mod operations;
@@ -32,6 +34,7 @@ mod volumes;
 pub use self::agents::*;
 pub use self::clients::*;
 pub use self::desired::*;
+pub use self::disks::*;
 pub use self::drills::*;
 pub use self::keys::*;
 pub use self::operations::*;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use agent_protocol::usage::{
-    Enforcement, HostCondition, Measurements, REPORTED_DISKS_MAX, REPORTED_TASKS_MAX,
-    REPORTED_VOLUMES_MAX, TaskUsage, UsageReport, VolumeUsage,
+    DiskCondition, Enforcement, HostCondition, Measurements, REPORTED_DISKS_MAX,
+    REPORTED_TASKS_MAX, REPORTED_VOLUMES_MAX, TaskUsage, UsageReport, VolumeUsage,
 };
 use resources::task::ExecutorName;
 use resources::types::id::{ExecutorId, FrameworkId, VolumeId};
@@ -34,7 +34,12 @@ pub(super) fn to_wire(report: &UsageReport) -> wire::Usage {
                 is_partial: usage.is_partial,
             }
         });
-    let disk = |(path, used_percent)| wire::DiskUsage { path, used_percent };
+    let disk = |DiskCondition { path, used_percent, free_bytes, is_read_only }| wire::DiskUsage {
+        path,
+        used_percent,
+        free_bytes,
+        is_read_only,
+    };
     let host = report.host.clone().map(|host| wire::HostCondition {
         disks: host.disks.into_iter().map(disk).collect(),
         certificate_expires_at: host.certificate_expires_at,
@@ -67,7 +72,12 @@ pub(super) fn from_wire(report: wire::Usage) -> Result<UsageReport, InvalidWire>
             .map_err(|source| InvalidWire::Role { field: "role", source })?;
         Ok(((role, id("volume_id", VolumeId::parse(volume.volume_id))?), usage))
     });
-    let disk = |disk: wire::DiskUsage| (disk.path, disk.used_percent);
+    let disk = |wire::DiskUsage { path, used_percent, free_bytes, is_read_only }| DiskCondition {
+        path,
+        used_percent,
+        free_bytes,
+        is_read_only,
+    };
     let host = report.host.map(|host| HostCondition {
         disks: host.disks.into_iter().take(REPORTED_DISKS_MAX).map(disk).collect(),
         certificate_expires_at: host.certificate_expires_at,
@@ -100,7 +110,15 @@ mod tests {
         };
         let name = (Role::parse("a/b").unwrap(), VolumeId::parse("v1").unwrap());
         let host = HostCondition {
-            disks: vec![("/work".to_owned(), Some(0)), ("/ssd".to_owned(), None)],
+            disks: vec![
+                DiskCondition {
+                    path: "/work".to_owned(),
+                    used_percent: Some(0),
+                    free_bytes: Some(0),
+                    is_read_only: true,
+                },
+                DiskCondition { path: "/ssd".to_owned(), ..DiskCondition::default() },
+            ],
             certificate_expires_at: Some(7),
             uncertified_host: Some("a1".to_owned()),
         };

@@ -19,7 +19,11 @@ use thiserror::Error;
 use crate::leader::types::absence::LastContacts;
 use crate::leader::types::confirmation::{Confirmation, Lapse};
 use crate::leader::types::event::{Rival, SessionView};
+use crate::state::placement::disks::Disks;
 use crate::state::{Agent, LeaderRecord, StateSnapshot, Task};
+
+/// The time for which new volumes avoid a disk after a failed CREATE, unless a later one succeeds.
+const FAILED_CREATE_AVOIDED_FOR: Duration = Duration::from_secs(600);
 
 /// The leadership as seen by the API layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -196,6 +200,27 @@ impl View {
             Some(disk) => Some(Lapse::FailedDisk(disk.path.clone())),
             None => self.registered.get(&task.agent_id)?.lapse(task),
         }
+    }
+    /// Returns the real condition of an agent's disks. Visits each of its volumes.
+    #[must_use]
+    pub fn disks(&self, agent: &Agent) -> Disks {
+        let mut disks = Disks::of(agent, self.usage.get(&agent.id).map(Arc::as_ref));
+        let failures = self.sessions.get(&agent.id).into_iter().flat_map(|it| &it.failed_creates);
+        for (root, _) in failures.filter(|(_, at)| self.now.since(*at) < FAILED_CREATE_AVOIDED_FOR)
+        {
+            disks.note_failed_create(root.as_deref());
+        }
+        disks
+    }
+    /// Describes what speaks against the disks that some volumes of an agent have.
+    pub fn disk_warning<'a>(
+        &self,
+        agent: &Agent,
+        volumes: impl Iterator<Item = &'a Resource>,
+    ) -> Option<String> {
+        let disks = self.disks(agent);
+        let warning = volumes.map(|it| disks.risk(it, 0)).max()?.warning()?;
+        Some(format!("the new copy is on agent {}, {warning}", agent.id))
     }
     /// Returns each failed disk with its agent.
     pub fn failed_disks(&self) -> impl Iterator<Item = (&AgentId, &FailedDisk)> {

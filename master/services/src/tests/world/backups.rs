@@ -114,7 +114,13 @@ impl World {
         let away = self.disconnected.iter().map(|id| (id.clone(), Unusable::Disconnected));
         let old = self.outdated.iter().map(|id| (id.clone(), Unusable::Outdated));
         let (service, role) = ("db".to_owned(), Role::parse("data").unwrap());
-        let request = JobRequest { service, role, action, unusable: away.chain(old).collect() };
+        let request = JobRequest {
+            service,
+            role,
+            action,
+            unusable: away.chain(old).collect(),
+            disks: self.disks.clone(),
+        };
         let before = self.state.clone();
         let result = self.try_apply(CommandKind::Backup(BackupCommand::Start(Box::new(request))));
         let is_same =

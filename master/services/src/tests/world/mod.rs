@@ -24,9 +24,10 @@ use master_leader::state::command::backup::Unusable;
 use master_leader::state::command::service::{ServiceAction, ServiceCommand};
 use master_leader::state::command::{Command, CommandKind, Response};
 use master_leader::state::frameworks::tasks::master_status;
+use master_leader::state::placement::disks::Disks;
 use master_leader::state::reservations::safeguards::SafeguardAction;
 use master_leader::state::services::holdings::Holdings;
-use master_leader::state::{Moment, State, codec};
+use master_leader::state::{Agent, Moment, State, codec};
 use master_services::instance::Context;
 use master_services::memory::Memory;
 use master_services::offers::Acceptance;
@@ -67,6 +68,10 @@ pub(crate) struct World {
     /// The starts and stops of each pass that had any.
     pub(crate) events: Vec<String>,
     pub(crate) fails_resizes: bool,
+    /// The agents on which every CREATE fails.
+    pub(crate) fails_creates: BTreeSet<AgentId>,
+    /// What the leader knows about the disks of agents.
+    pub(crate) disks: BTreeMap<AgentId, Disks>,
     /// Whether the disconnected agents have never had a session with the leader.
     pub(crate) is_new_leader: bool,
     /// The disconnected agents that do not count as lost.
@@ -122,6 +127,8 @@ impl World {
             unready: Vec::new(),
             events: Vec::new(),
             fails_resizes: false,
+            fails_creates: BTreeSet::new(),
+            disks: BTreeMap::new(),
             is_new_leader: false,
             awaited: Vec::new(),
             confirmations: BTreeMap::new(),
@@ -251,7 +258,10 @@ impl World {
                 let is_pending = it.agent_id == agent.id && it.seq > agent.confirmed_seq;
                 let is_resize =
                     matches!(it.operation, Operation::Grow { .. } | Operation::Shrink { .. });
-                self.fails_resizes && is_pending && is_resize
+                let is_create = matches!(it.operation, Operation::Create { .. });
+                is_pending
+                    && (self.fails_resizes && is_resize
+                        || is_create && self.fails_creates.contains(&agent.id))
             });
             let exceptions = failed.map(|it| (it.seq, "no space left".to_owned())).collect();
             let (agent_id, upto) = (agent.id.clone(), agent.last_issued());
@@ -344,9 +354,14 @@ impl World {
             lapse: &|task| self.confirmations.get(&task.agent_id)?.lapse(task),
             is_outdated: &is_outdated,
             features: &features,
+            disks: &|agent| self.disks_of(agent),
             now,
         };
         read(&context, &self.memory)
+    }
+
+    pub(crate) fn disks_of(&self, agent: &Agent) -> Disks {
+        self.disks.get(&agent.id).cloned().unwrap_or_default()
     }
 
     /// Returns one key of all instances.

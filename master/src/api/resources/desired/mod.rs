@@ -7,27 +7,28 @@
 //!
 //! - `outcome.rs`: the result or error of a call
 //! - `reason.rs`: the reason and the agent of each refusal
+//! - `retry.rs`: the wait for the agents, and further plans after a failed CREATE
 
 mod outcome;
 mod reason;
+mod retry;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
-use futures::future;
 use http::StatusCode;
 use http::header::IF_NONE_MATCH;
 use resources::operation::Operation;
-use resources::types::id::{AgentId, OperationId};
+use resources::types::id::AgentId;
 use resources::types::role::Role;
 use schema::ErrorReason;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OwnedMutexGuard;
-use tokio::time::Instant;
 
 use self::outcome::Outcome;
+use self::retry::Failures;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::render::streamed_body::run_blocking;
@@ -72,6 +73,7 @@ struct Call<'a> {
     items: Arc<Vec<Item>>,
     is_large: bool,
     digest: [u8; 32],
+    failures: Option<Failures>,
 }
 
 /// Handles `GET`.
@@ -126,8 +128,17 @@ pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
     // Items have no entity tags, so no other value can match.
     let mut conditions = request.headers().get_all(IF_NONE_MATCH).iter();
     let only_creates = conditions.any(|it| it.as_bytes().trim_ascii() == b"*");
-    let call =
-        Call { app, request, options, allows_data_loss, only_creates, items, is_large, digest };
+    let mut call = Call {
+        app,
+        request,
+        options,
+        allows_data_loss,
+        only_creates,
+        items,
+        is_large,
+        digest,
+        failures: None,
+    };
     let mut outcome = Outcome::default();
     let failure = call.execute(&mut outcome).await.err();
     let mode = AuditMode::of(&call.options);
@@ -138,7 +149,7 @@ pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
     if let (RunMode::Real, Wait::Checkpointed { timeout }) =
         (call.options.run_mode, call.options.wait)
     {
-        wait_for_checkpoints(app, &outcome.awaited, timeout).await?;
+        call.wait(&mut outcome, timeout).await?;
     }
     respond::json(request, &outcome.into_result(call.options.run_mode))
 }
@@ -148,26 +159,6 @@ fn check_viewer(app: &App, request: &ApiRequest, role: &Role) -> Result<(), ApiE
         return Ok(());
     }
     Err(Forbidden::of(request.principal.as_ref(), "view", &format!("role '{role}'")).into())
-}
-
-/// Waits for one transaction's worth of operations at a time, because each wait is a message to the
-/// leader's loop.
-async fn wait_for_checkpoints(
-    app: &App,
-    ids: &[OperationId],
-    timeout: Duration,
-) -> Result<(), ApiError> {
-    let start = Instant::now();
-    for ids in ids.chunks(TRANSACTION_OPERATIONS_MAX) {
-        let left = timeout.saturating_sub(start.elapsed());
-        let waits = ids.iter().map(|id| execute::wait_for_checkpoint(app, id, None, left));
-        let mut done = future::try_join_all(waits).await;
-        if let Err(ApiError::NotSettled { waited, .. }) = &mut done {
-            *waited = timeout;
-        }
-        done?;
-    }
-    Ok(())
 }
 
 impl Call<'_> {
@@ -199,8 +190,13 @@ impl Call<'_> {
         let stored = self.stored(&view)?;
         let (turn, plan) = self.plan(turn, view, stored.clone()).await;
         if let Some(report) = stored {
-            outcome.add_batch(report, &[]);
+            // The results of a further plan replace those of the first.
+            let changed =
+                plan.items.iter().filter(|it| self.failures.is_some() && it.has_changes());
+            outcome.add_batch(report, &Vec::from_iter(changed));
+            outcome.is_repeat = true;
         } else {
+            self.failures.iter().try_for_each(|it| it.check(&plan, outcome))?;
             let is_real = self.options.run_mode == RunMode::Real;
             let turn = (is_real && plan.items.iter().any(ItemPlan::has_changes)).then_some(turn);
             self.admit(&plan, outcome).await?;
@@ -232,7 +228,7 @@ impl Call<'_> {
     async fn plan(&self, mut turn: Turn, view: View, stored: Option<Report>) -> (Turn, FilePlan) {
         let (items, allows_data_loss) = (Arc::clone(&self.items), self.allows_data_loss);
         let authorizer = self.app.config.authorizer.clone();
-        let principal = self.request.principal.clone();
+        let (principal, failures) = (self.request.principal.clone(), self.failures.clone());
         let job = move || {
             let viewer = Viewer::new(&authorizer, principal.as_ref());
             let context = Context {
@@ -242,6 +238,13 @@ impl Call<'_> {
                 is_connected: &|agent_id| view.is_connected(agent_id),
                 used_bytes: &|agent_id, volume| {
                     Some(view.usage.get(agent_id)?.volumes.get(&volume_name(volume)?)?.bytes)
+                },
+                disks: &|agent| {
+                    let mut disks = view.disks(agent);
+                    if let Some(failures) = &failures {
+                        failures.mark(&agent.id, &mut disks);
+                    }
+                    disks
                 },
             };
 

@@ -1,6 +1,7 @@
 //! Collects what a call has done over its plans and transactions, and makes the response of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -12,7 +13,9 @@ use serde::Serialize;
 use crate::api::request::error::{ApiError, ErrorFormat};
 use crate::api::request::options::RunMode;
 use crate::api::write::admission::AgentOperation;
+use crate::state::OperationRecord;
 use crate::state::desired::{FilePlan, ItemChange, ItemKind, ItemName, ItemPlan, Report};
+use crate::state::reservations::safeguards::volume_name;
 
 #[derive(Default)]
 pub(super) struct Outcome {
@@ -20,6 +23,10 @@ pub(super) struct Outcome {
     pub(super) planned: Vec<AgentOperation>,
     pub(super) refusals: Vec<(ItemName, ApiError)>,
     pub(super) awaited: Vec<OperationId>,
+    /// Whether an earlier call with the same key has committed the plan.
+    pub(super) is_repeat: bool,
+    /// The warnings about the volumes that were placed again, by role and id.
+    failures: BTreeMap<(String, String), String>,
     transaction_ids: Vec<String>,
     /// The results by position in the file. Until the call is complete, only committed ones.
     items: BTreeMap<usize, Vec<(ItemKind, AppliedItem)>>,
@@ -51,7 +58,32 @@ impl Outcome {
     pub(super) fn add_batch(&mut self, report: Report, batch: &[&ItemPlan]) {
         self.transaction_ids.extend(report.transaction_id.map(|it| it.to_string()));
         self.awaited.extend(report.awaited);
-        self.items.extend(batch.iter().map(|it| (it.position, results(it))));
+        for item in batch {
+            let mut latest = results(item);
+            // After a failed CREATE, the next plan finds the rest of the item as it should be.
+            let earlier = self.items.remove(&item.position).unwrap_or_default();
+            for (new, old) in latest.iter_mut().zip(earlier) {
+                if new.1.change == schema::ItemChange::Unchanged {
+                    *new = old;
+                }
+            }
+            self.items.insert(item.position, latest);
+        }
+    }
+
+    /// Records CREATEs that have failed, and for which the call no longer waits.
+    pub(super) fn add_failures(&mut self, failed: &[Arc<OperationRecord>]) {
+        let ids: BTreeSet<&OperationId> = failed.iter().map(|it| &it.operation_id).collect();
+        self.awaited.retain(|id| !ids.contains(id));
+        for record in failed {
+            for (role, id) in record.operation.converted().iter().filter_map(volume_name) {
+                let (agent_id, reason) = (&record.agent_id, record.failure());
+                let text = format!(
+                    "volume {role}/{id} was placed again, because agent {agent_id} failed to create it: {reason}"
+                );
+                self.failures.insert((role.to_string(), id.to_string()), text);
+            }
+        }
     }
 
     /// Adds the other items. The last plan has those of earlier plans as unchanged.
@@ -69,9 +101,18 @@ impl Outcome {
         if self.transaction_ids.len() > 1 {
             result.transaction_ids = self.transaction_ids;
         }
-        for (kind, item) in self.items.into_values().flatten() {
+        for (kind, mut item) in self.items.into_values().flatten() {
             match kind {
-                ItemKind::Volume => result.volumes.push(item),
+                ItemKind::Volume => {
+                    if !self.failures.is_empty()
+                        && let Some(text) =
+                            self.failures.get(&(item.role.clone(), item.name.clone()))
+                    {
+                        let rest = item.warning.map(|it| format!("; {it}")).unwrap_or_default();
+                        item.warning = Some(format!("{text}{rest}"));
+                    }
+                    result.volumes.push(item);
+                }
                 ItemKind::Reservation => result.reservations.push(item),
             }
         }

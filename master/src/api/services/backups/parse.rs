@@ -96,8 +96,7 @@ impl Parser<'_> {
     }
 
     fn request(&self, service: &str, role: &Role, action: JobAction) -> JobRequest {
-        let unusable = self.view.unusable_agents();
-        JobRequest { service: service.to_owned(), role: role.clone(), action, unusable }
+        self.view.job_request(service.to_owned(), role.clone(), action)
     }
 
     fn on_backup(&self, id: u64, action: JobAction) -> Result<JobRequest, ApiError> {

@@ -147,7 +147,7 @@ pub(super) fn describe(view: &View, state: &State, job: &Job) -> BackupJob {
         volumes: job.volumes.iter().map(|(name, id)| (name.clone(), id.to_string())).collect(),
         backup_id: backup.map(|it| it.id.0),
         captured_at: backup.map(captured_at),
-        warnings: warnings(state, job),
+        warnings: warnings(view, state, job),
         bytes: bytes.unwrap_or_default(),
         total_bytes: report.map(|it| it.total_bytes).filter(|total| *total > 0).or(size),
         blocked: obstacle.is_some(),

@@ -2,11 +2,22 @@
 
 use agent_protocol::backup::Health;
 
+use crate::leader::View;
 use crate::state::State;
 use crate::state::command::backup::JobError;
 use crate::state::jobs::backups::{Backup, Job, JobKind, JobPhase, Needs, Proof, Purpose};
 
-pub(super) fn warnings(state: &State, job: &Job) -> Vec<String> {
+pub(super) fn warnings(view: &View, state: &State, job: &Job) -> Vec<String> {
+    let mut found = of_data(state, job);
+    let is_filling = job.kind.switches() && job.is_running();
+    if let Some(agent) = state.agent_by_checkpoint(&job.agent).filter(|_| is_filling) {
+        let volumes = job.volumes.values().filter_map(|id| agent.total.find_volume(&job.role, id));
+        found.extend(view.disk_warning(agent, volumes));
+    }
+    found
+}
+
+fn of_data(state: &State, job: &Job) -> Vec<String> {
     let Some(backup) = &job.backup else { return consequences(state, job) };
     let mut found = Vec::new();
     if job.kind.switches() {

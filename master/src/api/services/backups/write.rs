@@ -273,6 +273,7 @@ mod tests {
             role: Role::star(),
             action: JobAction::Verify(agent_protocol::transfer::JobId(1)),
             unusable: [(AgentId::parse("S0").unwrap(), Unusable::Disconnected)].into(),
+            disks: [].into(),
         };
         for (seconds, has_registered, is_needed, waits) in [
             (None, false, false, true),

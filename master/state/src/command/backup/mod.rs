@@ -18,6 +18,7 @@ pub use self::error::JobError;
 use super::level;
 use super::service::definition::Definition;
 use super::service::secret::SecretCommand;
+use crate::values::Disks;
 
 /// A command that starts, advances or ends a job. Those of the leader are checked again when they
 /// are applied, so a late or repeated one does nothing.
@@ -66,6 +67,9 @@ pub struct JobRequest {
     pub action: JobAction,
     /// The agents that cannot work on a job, which only the leader knows.
     pub unusable: BTreeMap<AgentId, Unusable>,
+    /// The disks that new volumes should avoid, which only the leader knows.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disks: BTreeMap<AgentId, Disks>,
 }
 
 /// The reason that an agent cannot work on a job.
@@ -149,7 +153,7 @@ pub struct RestoreRequest {
     pub index: u32,
     pub source: DataSource,
     /// The agent for the new volumes. `None` is the instance's own in a restore, and else the one
-    /// with the most free disk.
+    /// with the best disks.
     pub target: Option<AgentId>,
     /// Whether the instance stops regardless of its disruption budget.
     pub overrides_budget: bool,
@@ -215,6 +219,9 @@ impl BackupCommand {
             let is_probe = matches!(self, Self::Probed { .. });
             return if is_probe { level::BACKUP_PROOFS } else { level::BACKUP_JOBS };
         };
+        if !request.disks.is_empty() {
+            return level::REAL_DISKS;
+        }
         if let JobAction::Clone { definition, .. } = &request.action {
             return definition.required_level().max(level::BACKUP_JOBS);
         }

@@ -22,6 +22,7 @@ use master_state::CommandKind;
 use master_state::command::moves::{
     CopyOptions, DrainAction, DrainRequest, MoveCommand, MoveRequest, MoveSubject,
 };
+use master_state::values::Disks;
 
 use super::Line;
 use super::notation::list;
@@ -40,6 +41,7 @@ pub(super) fn kind(line: &Line<'_>) -> Option<CommandKind> {
             scheme: Scheme::Http,
             secret: Secret("secret".to_owned()),
             overrides_budget: false,
+            target_disks: Disks::default(),
         })
     };
     Some(CommandKind::Move(match line.words[..] {

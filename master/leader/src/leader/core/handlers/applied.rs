@@ -88,7 +88,7 @@ impl Core {
         self.counts.record_change(&change, |agent_id| self.sessions.has_registered(agent_id));
         match change {
             Change::OperationSettled(operation_id, outcome) => {
-                self.operation_settled(state, &operation_id, outcome)
+                self.operation_settled(state, &operation_id, outcome, now)
             }
             Change::AgentSuperseded { old, new } => {
                 let mut actions: Vec<Action> =
@@ -203,10 +203,12 @@ impl Core {
         state: &State,
         operation_id: &OperationId,
         outcome: OperationState,
+        now: Timestamp,
     ) -> Vec<Action> {
         let record = state.operation(operation_id);
         if let Some(record) = record {
             self.counts.record_outcome(name(&record.operation), outcome);
+            self.sessions.operation_settled(record, now);
         }
         // Return early: there is rarely a waiter, and the record is expensive to clone.
         let Some(waiters) = self.waiters.remove(operation_id) else { return Vec::new() };

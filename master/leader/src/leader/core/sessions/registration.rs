@@ -240,6 +240,7 @@ impl Sessions {
             transfers: Vec::new(),
             backups: Vec::new(),
             clock_offset_ms: None,
+            failed_creates: Vec::new(),
             connected_at: now,
             address: session.address.clone(),
         };

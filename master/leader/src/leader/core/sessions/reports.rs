@@ -1,13 +1,17 @@
-//! Batches agents' order confirmations and proposes them to the log.
+//! Batches agents' order confirmations and proposes them to the log. Remembers the disks on which
+//! a CREATE has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use resources::operation::Operation;
 use resources::types::id::{AgentId, Seq};
+use resources::types::time::Timestamp;
 
 use super::Sessions;
 use crate::leader::types::event::{Action, Origin, Proposal};
-use crate::state::State;
 use crate::state::command::Response;
+use crate::state::placement::disks::root_of;
+use crate::state::{OperationRecord, OperationState, State};
 
 /// Maximum number of reports in flight. Reports from an agent that has to wait are merged into one
 /// command.
@@ -99,6 +103,23 @@ impl Sessions {
         if reports.by_agent.contains_key(agent_id) && !reports.waiting.contains(agent_id) {
             reports.to_retry.insert(agent_id.clone());
         }
+    }
+
+    /// Takes note of the outcome of a CREATE, so that the next volumes avoid a disk that fails.
+    pub(crate) fn operation_settled(&mut self, record: &OperationRecord, now: Timestamp) {
+        let Operation::Create { volumes } = &record.operation else { return };
+        let has_failed = record.state == OperationState::Failed;
+        // A write copies a part of the shared view, which the usual success must not cause.
+        let known = self.views.live.get(&record.agent_id);
+        if !has_failed && known.is_none_or(|it| it.failed_creates.is_empty()) {
+            return;
+        }
+        let Some(view) = self.views.live.get_mut(&record.agent_id) else { return };
+        for root in volumes.iter().map(root_of) {
+            view.failed_creates.retain(|(known, _)| known.as_deref() != root);
+            view.failed_creates.extend(has_failed.then(|| (root.map(str::to_owned), now)));
+        }
+        self.revision += 1;
     }
 
     /// Requeues lost reports. Runs on each tick.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent_protocol::backup::{Method, NamedVolumes, RestoreCommand, WorkKind};
+use agent_protocol::usage::size_bytes;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::value::{Range, Scalar, Value};
@@ -20,8 +21,9 @@ use crate::addons::services::definition::secret_of_instance;
 use crate::addons::services::definition::{Content, Definition, Volume};
 use crate::addons::services::holdings::{Holdings, Owner, Part, Site, owner};
 use crate::command::backup::JobError;
-use crate::command::{Code, Effect};
+use crate::command::{Code, Effect, level};
 use crate::placement::choice::Chooser;
+use crate::placement::disks::{DiskPicker, Disks, Fit};
 use crate::placement::room::{Room, Want};
 use crate::reservations::ownership::locks;
 use crate::reservations::safeguards::volume_name;
@@ -104,7 +106,7 @@ impl Filling<'_> {
             (it.service, it.index) == (service.name(), index) && !matches!(it.part, Part::Volume(_))
         });
         for (part, resource, is_required) in self.plain_needs().into_iter().filter(|_| !is_here) {
-            if free.take(Want::Exact(&resource)).is_some() {
+            if free.take(&resource).is_some() {
                 placed.push(self.reserved(part, &resource));
             } else if is_required {
                 return Err(JobError::NoRoom(agent.id.clone(), Box::new(resource)));
@@ -114,7 +116,12 @@ impl Filling<'_> {
     }
 
     /// Returns the reservations and volumes to make from an agent's unreserved resources.
-    fn place(&self, mut free: Room, agent: &Agent) -> Result<Vec<Resource>, JobError> {
+    fn place(
+        &self,
+        mut free: Room,
+        picker: &mut DiskPicker,
+        agent: &Agent,
+    ) -> Result<Vec<Resource>, JobError> {
         let (service, index, definition) = (self.service, self.index, self.definition());
         let mut placed = self.place_plain(&mut free, agent)?;
         let mut volumes: Vec<&Volume> = definition.volumes.iter().collect();
@@ -131,10 +138,11 @@ impl Filling<'_> {
             let size = volume.size.max(latest.size).max(self.borrowed_size(&volume.name));
             let volume = Volume { size, ..latest.clone() };
             let id = definition.new_volume_id(service, index, agent, &volume);
-            let (disk, id) = free.take(Want::Disk(&volume)).zip(id).ok_or_else(|| {
-                let needed = Resource::plain("disk", Value::Scalar(volume.size));
-                JobError::NoRoom(agent.id.clone(), Box::new(needed))
-            })?;
+            let (disk, id) =
+                free.take_with(Want::Disk(&volume), picker).zip(id).ok_or_else(|| {
+                    let needed = Resource::plain("disk", Value::Scalar(volume.size));
+                    JobError::NoRoom(agent.id.clone(), Box::new(needed))
+                })?;
             let disk = self.reserved(Part::Volume(volume.name.clone()), &disk);
             placed.push(volume.created_from(&disk, id, service));
         }
@@ -234,8 +242,21 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns the wanted agent, or else the one with the most unreserved disk that fits. An agent
-    /// that has lost a disk of the instance, or could not read its backups, is the last resort.
+    /// Returns the request's report of an agent's disks, with the volumes that its earlier jobs
+    /// have placed there.
+    fn disks(&self, agent: &Agent) -> Disks {
+        let Some(mut disks) = self.request.disks.get(&agent.id).cloned() else {
+            return Disks::default();
+        };
+        let before = self.before.agent(&agent.id);
+        let is_new = |it: &&Resource| before.is_none_or(|old| old.volume_named_like(it).is_none());
+        agent.total.volumes().filter(is_new).for_each(|it| disks.promise(it, size_bytes(it)));
+        disks
+    }
+
+    /// Returns the wanted agent, or else the one whose disks fit best, and then the one with the
+    /// most unreserved disk. An agent that has lost a disk of the instance, or could not read its
+    /// backups, comes only before those on which a CREATE would fail.
     fn choose_target(
         &self,
         filling: &Filling<'_>,
@@ -263,25 +284,37 @@ impl<'a> Draft<'a> {
         };
         let catalog = filling.backup.and_then(|it| state.catalog(&it.role, &it.service, it.index));
         let failed = catalog.map_or(&[][..], |it| &it.failed_readers);
+        let doubt = |agent: &Agent| {
+            (failed.iter().position(|it| *it == agent.checkpoint_id), filling.is_home(agent))
+        };
         candidates.sort_by_cached_key(|agent| {
             let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
             let free = disks.map(|disk| disk.value.quantity()).max();
-            (
-                admits(agent).is_err(),
-                failed.iter().position(|it| *it == agent.checkpoint_id),
-                filling.is_home(agent),
-                Reverse(free),
-            )
+            (admits(agent).is_err(), doubt(agent), Reverse(free))
         });
-        let mut first_error = None;
+        let (mut fitting, mut first_error) = (Vec::new(), None);
         for agent in candidates {
-            match admits(agent).and_then(|()| filling.place(Room::unreserved(agent), agent)) {
-                Ok(placed) => return Ok((self.before.known_agent(&agent.id)?, placed)),
+            let place =
+                |picker: &mut DiskPicker| filling.place(Room::unreserved(agent), picker, agent);
+            match admits(agent).and_then(|()| self.disks(agent).pick(place)) {
+                Ok((placed, fit)) => {
+                    fitting.push((agent, placed, fit));
+                    if fit == Fit::default() || state.level < level::REAL_DISKS {
+                        break;
+                    }
+                }
                 Err(error) => _ = first_error.get_or_insert((agent, error)),
             }
         }
+        let best =
+            fitting.into_iter().min_by_key(|(agent, _, fit)| (fit.risk.fault, doubt(agent), *fit));
+        if let Some((agent, placed, _)) = best {
+            return Ok((self.before.known_agent(&agent.id)?, placed));
+        }
         let (agent, error) = first_error.ok_or(JobError::NoAgent)?;
-        let fits = |room| admits(agent).is_ok() && filling.place(room, agent).is_ok();
+        let fits = |room| {
+            admits(agent).is_ok() && filling.place(room, &mut DiskPicker::default(), agent).is_ok()
+        };
         Err(state.room_in_trash(agent, &filling.definition().role, fits).unwrap_or(error))
     }
 }

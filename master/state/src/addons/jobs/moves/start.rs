@@ -23,6 +23,7 @@ use crate::command::backup::JobError;
 use crate::command::moves::{MoveRequest, MoveSubject};
 use crate::command::{Code, Effect, Rejection, Response, level};
 use crate::frameworks::tasks::dedup_capacity_changes;
+use crate::placement::disks::{DiskPicker, Disks, Fit};
 use crate::placement::room::{Room, Want};
 use crate::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::reservations::ownership::purges::Scope;
@@ -97,6 +98,31 @@ impl State {
         })
     }
 
+    /// Ranks the disks that a move would take on an agent. Returns `None` if its amounts do not
+    /// fit, and otherwise also whether a volume would give up a MOUNT disk of its own.
+    #[must_use]
+    pub fn fit_of_move(
+        &self,
+        request: &MoveRequest,
+        target: &Agent,
+        disks: &Disks,
+    ) -> Option<(bool, Fit)> {
+        let wanted = self.agent(&request.source)?.resources_to_move(&request.subject);
+        let order = in_order(self, self.service_of_subject(&request.subject), &wanted);
+        let is_mount = |it: &Resource| it.to_plain_disk().is_indivisible();
+        let found = disks.pick(|picker| {
+            let (mut free, mut leaves_mount) = (Room::offered(target), false);
+            for (_, original, chosen) in order.iter().filter(|it| it.1.value.as_scalar().is_some())
+            {
+                let want = Want::Like { original, chooser: chosen.as_ref(), avoided: &[] };
+                let taken = free.take_with(want, picker).ok_or(())?;
+                leaves_mount |= is_mount(original) && !is_mount(&taken);
+            }
+            Ok::<_, ()>(leaves_mount)
+        });
+        found.ok()
+    }
+
     /// Refuses a reservation that is listed only for the copies that a move left in the trash.
     fn check_not_trashed(&self, source: &Agent, subject: &MoveSubject) -> Result<(), Rejection> {
         let is_part = |it: &&Resource| Some(&it.reservations) == subject.stack();
@@ -163,7 +189,7 @@ impl State {
         effects.extend([&source.id, agent_id].map(|it| Effect::CapacityChanged(it.clone())));
         let job = Move {
             id,
-            request: request.clone(),
+            request: MoveRequest { target_disks: Disks::default(), ..request.clone() },
             principal: principal.cloned(),
             role,
             source: source.checkpoint_id.clone(),
@@ -317,7 +343,10 @@ impl State {
                 return Err(refusal(&target.id, Code::FixedPortMissing(number)));
             }
         }
-        place(free, target, &copies, instance, self).map_err(|code| {
+        let placed = request
+            .target_disks
+            .pick(|picker| place(Room(free.0.clone()), picker, target, &copies, instance, self));
+        placed.map(|(parts, _)| parts).map_err(|code| {
             match instance.and_then(|it| Some((it.0, self.obstacle_on(target, it, &copies)?))) {
                 Some((service, error)) => error.for_service(service.name()),
                 None => refusal(&target.id, code),
@@ -339,7 +368,9 @@ impl State {
             let name = instance.0.definition.instance_name(instance.1);
             return Some(JobError::TargetHasSuperseded(name, target.id.clone()));
         }
-        let fits = |room| place(room, target, copies, Some(instance), self).is_ok();
+        let fits = |room| {
+            place(room, &mut DiskPicker::default(), target, copies, Some(instance), self).is_ok()
+        };
         self.room_in_trash(target, copies.first()?.reservation_role()?, fits)
     }
 }
@@ -370,9 +401,26 @@ fn declared_volume(state: &State, resource: &Resource) -> Option<Volume> {
     Some(Volume { name, path: String::new(), size, disk })
 }
 
+/// Returns the resources of a move with their positions and the definitions that choose their
+/// disks. Those with the least choice come first.
+fn in_order<'a>(
+    state: &State,
+    instance: Option<(&Service, u32)>,
+    wanted: &'a [Resource],
+) -> Vec<(usize, &'a Resource, Option<Volume>)> {
+    let volume = |it: &Resource| {
+        let defined = instance.and_then(|(service, _)| defined_volume(service, it));
+        defined.filter(|it| it.disk.is_some()).cloned().or_else(|| declared_volume(state, it))
+    };
+    let mut order = Vec::from_iter(wanted.iter().enumerate().map(|(at, it)| (at, it, volume(it))));
+    order.sort_by_key(|(.., chosen)| chosen.as_ref().map_or(u8::MAX, Volume::placement_rank));
+    order
+}
+
 /// Chooses the target's counterpart of each resource. `instance` is their service and index.
 fn place(
     mut free: Room,
+    picker: &mut DiskPicker,
     target: &Agent,
     wanted: &[Resource],
     instance: Option<(&Service, u32)>,
@@ -399,20 +447,14 @@ fn place(
         || !wanted.iter().any(is_movable);
     let avoided = fixable.into_iter().chain([unusual, avoided]).filter(|_| renumbers);
     let avoided: Vec<Ranges> = avoided.collect();
-    let volume = |it: &Resource| {
-        let defined = instance.and_then(|(service, _)| defined_volume(service, it));
-        defined.filter(|it| it.disk.is_some()).cloned().or_else(|| declared_volume(state, it))
-    };
-    let mut order: Vec<_> = wanted.iter().enumerate().collect();
-    order.sort_by_key(|(_, it)| volume(it).as_ref().map_or(u8::MAX, Volume::placement_rank));
     let mut parts = BTreeMap::new();
-    for (position, resource) in order {
+    for (position, resource, chosen) in in_order(state, instance, wanted) {
         if let Some((role, id)) = target.volume_named_like(resource).and_then(volume_name) {
             return Err(Code::VolumeIdTaken(role, id));
         }
-        let chosen = volume(resource);
         let chooser = chosen.as_ref();
-        let taken = free.take(Want::Like { original: resource, chooser, avoided: &avoided });
+        let taken =
+            free.take_with(Want::Like { original: resource, chooser, avoided: &avoided }, picker);
         let taken = taken.ok_or_else(|| shortage(&free, resource, chooser))?;
         let source = taken.disk.as_ref().and_then(|disk| disk.source.clone());
         let disk = match &resource.disk {
