@@ -57,7 +57,7 @@ async fn flush_audit_buffer(app: Arc<App>) {
 }
 
 /// Keeps testing whether this master could lead.
-async fn watch_fitness(app: Arc<App>) {
+pub(crate) async fn watch_fitness(app: Arc<App>) {
     let tls = app.config.identities.public.as_ref();
     app.fitness.run(tls, app.config.forwards_to_leader, || local_faults(&app)).await;
 }

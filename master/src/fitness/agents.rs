@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use client::{Method, Request, Response, SendError, Transport};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
 use proto::convert::agent::{NO_SESSION, PROBE_PATH};
 use tls::Tls;
@@ -18,6 +18,10 @@ use crate::state::{Agent, Presence};
 /// The number of agents that are probed.
 const SAMPLE_MAX: usize = 4;
 pub(super) const BODY_BYTES_MAX: usize = 1024;
+
+/// Asks the agent at the first address to connect to the master at the second. A simulation uses it
+/// in place of HTTP.
+pub type AskAgent = fn(&str, &str) -> BoxFuture<'static, Result<Response, SendError>>;
 
 /// Sends requests that need no credentials and contain nothing secret.
 #[derive(Clone)]
@@ -55,30 +59,39 @@ impl AgentClient {
     /// Asks each agent, given by id and address, to connect back to `master`.
     pub(super) async fn probe(&self, agents: &[(String, String)], master: &str) -> Vec<Outcome> {
         let request = Request::new(Method::POST, PROBE_PATH).query([("master", master)]);
-        // The transport's timeout does not cover the lookup of a name.
-        let sent: Vec<_> =
-            agents.iter().map(|(_, to)| timeout(self.timeout, self.send(to, &request))).collect();
-        let mut outcomes = Vec::new();
-        for (result, (id, address)) in join_all(sent).await.into_iter().zip(agents) {
-            let result = result.unwrap_or_else(|_| Err(SendError::NoResponse("timed out".into())));
-            let error = result.as_ref().err().map(|error| format!("{address}: {error}"));
-            outcomes.push((Link::ToAgent(id.clone()), error));
-            let Ok(response) = result else { continue };
-            // The leader notices a silent session much later than the agent does.
-            let lost = response.header(NO_SESSION).map(|_| "the agent has none".to_owned());
-            outcomes.extend(lost.map(|error| (Link::Session(id.clone()), Some(error))));
-            let error = match response.status {
-                StatusCode::NO_CONTENT => None,
-                StatusCode::BAD_GATEWAY => {
-                    Some(format!("{master}: {}", String::from_utf8_lossy(&response.body)))
-                }
-                // It runs an earlier release, is recovering, or does not know this member yet.
-                _ => continue,
-            };
-            outcomes.push((Link::FromAgent(id.clone()), error));
-        }
-        outcomes
+        probe_with(agents, master, self.timeout, |to| self.send(to, &request)).await
     }
+}
+
+/// Like [`AgentClient::probe`]. `ask` sends the request to an address.
+pub(super) async fn probe_with<'a, F: Future<Output = Result<Response, SendError>>>(
+    agents: &'a [(String, String)],
+    master: &str,
+    limit: Duration,
+    ask: impl Fn(&'a str) -> F,
+) -> Vec<Outcome> {
+    // The transport's timeout does not cover the lookup of a name.
+    let sent: Vec<_> = agents.iter().map(|(_, to)| timeout(limit, ask(to))).collect();
+    let mut outcomes = Vec::new();
+    for (result, (id, address)) in join_all(sent).await.into_iter().zip(agents) {
+        let result = result.unwrap_or_else(|_| Err(SendError::NoResponse("timed out".into())));
+        let error = result.as_ref().err().map(|error| format!("{address}: {error}"));
+        outcomes.push((Link::ToAgent(id.clone()), error));
+        let Ok(response) = result else { continue };
+        // The leader notices a silent session much later than the agent does.
+        let lost = response.header(NO_SESSION).map(|_| "the agent has none".to_owned());
+        outcomes.extend(lost.map(|error| (Link::Session(id.clone()), Some(error))));
+        let error = match response.status {
+            StatusCode::NO_CONTENT => None,
+            StatusCode::BAD_GATEWAY => {
+                Some(format!("{master}: {}", String::from_utf8_lossy(&response.body)))
+            }
+            // It runs an earlier release, is recovering, or does not know this member yet.
+            _ => continue,
+        };
+        outcomes.push((Link::FromAgent(id.clone()), error));
+    }
+    outcomes
 }
 
 /// Chooses the same agents on every master, so that their outcomes can be compared.

@@ -18,11 +18,13 @@ mod report;
 mod verdict;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::sync::OnceLock;
+use std::time::Duration;
 
 use client::{Method, Request, SendError, Transport};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use raft::adapter::runtime::system_time;
 use raft::{Member, Role};
 use resources::types::id::MasterId;
 use schema::{Fitness, FitnessCause as Cause, FitnessFault as Fault, FitnessState};
@@ -30,6 +32,7 @@ use tls::Tls;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub(crate) use self::agents::AgentClient;
+pub use self::agents::AskAgent;
 use self::handover::{Handover, Situation};
 use self::lag::LogHistory;
 use self::report::{Link, Outcome, Report};
@@ -53,6 +56,8 @@ pub(crate) struct Monitor {
     handle: Handle,
     received: Mutex<BTreeMap<MasterId, Received>>,
     log: Mutex<LogHistory>,
+    /// Set only in a simulation.
+    pub(crate) ask_agent: OnceLock<AskAgent>,
 }
 
 struct Received {
@@ -66,7 +71,8 @@ struct Received {
 
 impl Monitor {
     pub(crate) fn new(handle: Handle) -> Self {
-        Self { handle, received: Mutex::default(), log: Mutex::default() }
+        let ask_agent = OnceLock::new();
+        Self { handle, received: Mutex::default(), log: Mutex::default(), ask_agent }
     }
 
     pub(crate) fn result(&self) -> Fitness {
@@ -159,7 +165,7 @@ impl Monitor {
 
     fn publish(&self, mut report: Report) {
         let mut all = self.received.lock();
-        report.at = Some(SystemTime::now());
+        report.at = Some(system_time());
         report.skewed_peers = all.iter().filter(|it| it.1.is_skewed).map(|(id, _)| id.0).collect();
         // Only a clock before 1970 cannot be serialized.
         self.handle.node().publish_report(serde_json::to_vec(&report).unwrap_or_default().into());
@@ -226,7 +232,7 @@ impl Monitor {
     }
 
     async fn probe_peer(&self, peer: &Member) -> Outcome {
-        let (link, sent) = (Link::ToPeer(peer.id.0), SystemTime::now());
+        let (link, sent) = (Link::ToPeer(peer.id.0), system_time());
         let probe = match Box::pin(self.handle.node().probe_peer(peer.id)).await {
             Ok(probe) => probe,
             Err(error) => {
@@ -243,7 +249,7 @@ impl Monitor {
         let times = probe.wall.zip(report.as_ref().ok().and_then(|it| it.at));
         let age = times.map(|(now, at)| now.duration_since(at).unwrap_or_else(|it| it.duration()));
         // The peer read its clock at some time during the probe, so a delay is never a skew.
-        let plausible = sent - CLOCK_SKEW_MAX..SystemTime::now() + CLOCK_SKEW_MAX;
+        let plausible = sent - CLOCK_SKEW_MAX..system_time() + CLOCK_SKEW_MAX;
         let is_skewed = probe.wall.is_some_and(|wall| !plausible.contains(&wall));
         let (at, age) = (Instant::now(), age.unwrap_or_default());
         let refusal = Some(probe.unhealthy).filter(|text| !text.is_empty());
@@ -271,16 +277,22 @@ impl Monitor {
                 targets.extend(AgentClient::address(agent).map(|at| (agent.id.to_string(), at)));
             }
         }
-        // A new client has no open connections, and uses the current certificate.
-        if !targets.is_empty()
-            && let Some(client) = AgentClient::new(tls, PROBE_TIMEOUT)
-        {
-            for (link, error) in client.probe(&targets, &self.handle.identity().advertise).await {
-                match link {
-                    // An agent mentions its session only to deny it.
-                    Link::Session(_) => outcomes.retain(|(known, _)| *known != link),
-                    _ => outcomes.push((link, error)),
-                }
+        let own = &self.handle.identity().advertise;
+        let probed = if targets.is_empty() {
+            Vec::new()
+        } else if let Some(ask) = self.ask_agent.get() {
+            agents::probe_with(&targets, own, PROBE_TIMEOUT, |to| ask(to, own)).await
+        } else if let Some(client) = AgentClient::new(tls, PROBE_TIMEOUT) {
+            // A new client has no open connections, and uses the current certificate.
+            client.probe(&targets, own).await
+        } else {
+            Vec::new()
+        };
+        for (link, error) in probed {
+            match link {
+                // An agent mentions its session only to deny it.
+                Link::Session(_) => outcomes.retain(|(known, _)| *known != link),
+                _ => outcomes.push((link, error)),
             }
         }
         (outcomes, sessions)

@@ -5,15 +5,17 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use raft::adapter::env::Network;
 use raft::{Environment, Limits, Node, NodeConfig, PeerAddresses, StartError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::api::grpc::agent;
 use crate::api::{App, Service};
 use crate::config::Config;
+use crate::fitness::AskAgent;
 use crate::leader::{Handle, MasterIdentity, WallClock};
 use crate::machine::Replica;
-use crate::{api, background, leader};
+use crate::{api, background, fitness, leader};
 
 /// A master's external dependencies, which a simulation replaces.
 #[derive(Clone)]
@@ -41,7 +43,7 @@ impl World {
 /// A master that runs as tasks on the caller's runtime and stops with it.
 pub struct Master {
     node: Node<Replica>,
-    handle: Handle,
+    app: Arc<App>,
     service: Service,
 }
 
@@ -61,10 +63,10 @@ impl Master {
             Handle::start_wrapped(node.clone(), leader_config(&config, world.wall), wrap_loop);
         tokio::spawn(handle.clone().watch_loop());
         tokio::spawn(handle.clone().run_membership_worker());
-        let app = Arc::new(App::new(handle.clone(), Arc::new(config)));
+        let app = Arc::new(App::new(handle, Arc::new(config)));
         let service = service(&app);
-        tokio::spawn(background::services::run(app));
-        Ok(Self { node, handle, service })
+        tokio::spawn(background::services::run(app.clone()));
+        Ok(Self { node, app, service })
     }
 
     /// Returns the Raft node.
@@ -75,8 +77,16 @@ impl Master {
 
     /// Returns the interface of the leader's loop.
     #[must_use]
-    pub const fn handle(&self) -> &Handle {
-        &self.handle
+    pub fn handle(&self) -> &Handle {
+        &self.app.handle
+    }
+
+    /// Starts the tests of fitness. They reach the public ports of the other masters through
+    /// `network`, and the agents through `ask_agent`.
+    pub fn watch_fitness(&self, network: Arc<dyn Network>, ask_agent: AskAgent) {
+        self.app.fitness.ask_agent.get_or_init(|| ask_agent);
+        tokio::spawn(fitness::port::watch(self.node.clone(), network));
+        tokio::spawn(background::watch_fitness(self.app.clone()));
     }
 
     /// Serves one public connection until it closes.

@@ -1,11 +1,11 @@
 //! The async runtime for openraft: tokio, with random numbers from the operating system or, in a
-//! simulation, from a thread-local seed.
+//! simulation, from a thread-local seed. A simulation can replace the system clock in the same way.
 
 use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::marker::PhantomData;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use openraft::OptionalSend;
@@ -15,6 +15,7 @@ use openraft_rt_tokio::TokioRuntime;
 
 thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
+    static SYSTEM_CLOCK: Cell<fn() -> SystemTime> = const { Cell::new(SystemTime::now) };
 }
 
 /// A guard that makes [`random`] deterministic on this thread. A simulation runs all its hosts on
@@ -32,12 +33,26 @@ impl SeedGuard {
     pub fn new(seed: u64) -> Self {
         Self { previous: SEED.replace(Some(seed)), not_send: PhantomData }
     }
+
+    /// Makes [`system_time`] read `clock` until the guard is dropped.
+    #[must_use]
+    pub fn with_system_clock(self, clock: fn() -> SystemTime) -> Self {
+        SYSTEM_CLOCK.set(clock);
+        self
+    }
 }
 
 impl Drop for SeedGuard {
     fn drop(&mut self) {
         SEED.set(self.previous);
+        SYSTEM_CLOCK.set(SystemTime::now);
     }
+}
+
+/// Returns the time that masters compare with each other's.
+#[must_use]
+pub fn system_time() -> SystemTime {
+    SYSTEM_CLOCK.get()()
 }
 
 /// Returns a random number, from the seed if one is set and otherwise from the operating system.

@@ -26,6 +26,7 @@ use super::{
 use crate::adapter::codec;
 use crate::adapter::codec::{DecodeError, check_version};
 use crate::adapter::env::{FatalHook, Listener};
+use crate::adapter::runtime::system_time;
 use crate::adapter::types::{LogId, Raft, Types};
 use crate::apply::reads::ReadBarrier;
 use crate::error::FatalError;
@@ -280,7 +281,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         };
         let unhealthy =
             self.check_healthy().err().map(|it| it.message().to_owned()).unwrap_or_default();
-        let wall = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let wall = system_time().duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(self.respond(wire::Hello {
             unhealthy,
             report,
