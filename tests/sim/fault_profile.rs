@@ -176,7 +176,7 @@ pub(crate) struct FaultProfile {
     pub(crate) faults: Vec<Fault>,
     pub(crate) trigger: Option<FaultTrigger>,
     pub(crate) scenario: Option<LivenessScenario>,
-    /// Whether the faults of a minority last, as in `world/degraded.rs`.
+    /// Whether the faults of a minority last, as in `world/degraded/`.
     pub(crate) is_degraded: bool,
     /// Whether the scenario of `world/rollback.rs` runs instead of the faults.
     pub(crate) has_rollback: bool,

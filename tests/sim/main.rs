@@ -40,6 +40,7 @@ use std::time::Duration;
 
 use mimalloc::MiMalloc;
 use rustix::time::{ClockId, clock_gettime};
+use tracing_subscriber::fmt::format::Writer;
 
 use fault_profile::FaultProfile;
 use world::World;
@@ -58,11 +59,20 @@ fn cpu_time() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap())
 }
 
+/// Prints the log of all machines in simulated time, if `SIM_LOG` has a filter such as `info`.
+fn print_logs() {
+    let Ok(filter) = std::env::var("SIM_LOG") else { return };
+    let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
+        |out| write!(out, "{:?}", turmoil::sim_elapsed().unwrap_or_default());
+    tracing_subscriber::fmt().with_env_filter(filter).with_timer(timer).with_ansi(false).init();
+}
+
 /// Runs the seed in `SIM_SEED` and prints its trace.
 #[test]
 fn replay() {
     let seed = env_number(seeds::SEED_VAR, routine::FIRST_SEED + 1);
     let profile = FaultProfile::from_seed(seed);
+    print_logs();
     println!("trace {profile:?}");
     let mut world = World::new(seed, profile);
     let result = world.run();

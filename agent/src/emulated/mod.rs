@@ -24,6 +24,7 @@ use agent_protocol::backup::WorkStatus;
 use agent_protocol::heartbeat::Disk;
 use agent_protocol::message::{AgentInfo, AgentMessage, Fence, MasterMessage, OrderResult};
 use agent_protocol::transfer::TransferStatus;
+use agent_protocol::usage::Measurements;
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
 use resources::types::id::{CheckpointId, Seq, TaskId};
 use resources::types::raw_message::RawMessage;
@@ -353,6 +354,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 let Some(stream) = &self.stream else { return };
                 if let AgentMessage::Report { upto, .. } = message {
                     (self.observer)(EmulatedEvent::Reported(upto));
+                    self.report_usage();
                 }
                 if stream.outbox.try_send(message).is_err() {
                     warn!(
@@ -366,6 +368,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 self.is_registered = true;
                 self.signal(Signal::Registered { agent_id, ping_interval });
                 (self.observer)(EmulatedEvent::Registered);
+                self.report_usage();
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
             Action::Backups(work) => self.backups.assign(work),
@@ -410,6 +413,17 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             VolumeStep::Retry(removal) => Event::RemovalEnded(removal),
             VolumeStep::Resize { seq, .. } => Event::VolumeResized(seq, Ok(())),
         });
+    }
+
+    fn report_usage(&self) {
+        if let Some(stream) =
+            self.stream.as_ref().filter(|it| it.accepts_usage && self.is_registered)
+            && let Some(host) = self.storage.as_ref().and_then(|it| it.directories.condition())
+        {
+            let report = Measurements { host: Some(host), ..Measurements::default() };
+            // As in a real agent, a full queue drops the report.
+            drop(stream.outbox.try_send(AgentMessage::Usage(Arc::new(report))));
+        }
     }
 
     fn signal(&self, signal: Signal) {

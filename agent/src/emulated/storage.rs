@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use agent_protocol::backup::{BackupWork, WorkStatus};
 use agent_protocol::message::{AgentInfo, AgentRecord, Fence};
 use agent_protocol::transfer::{Transfer, TransferStatus};
+use agent_protocol::usage::HostCondition;
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{CheckpointId, OperationId, Seq};
@@ -87,6 +88,10 @@ pub trait Directories: Send + Sync + 'static {
     /// Returns for how long from now the disk returns errors or is not mounted. A starting agent
     /// asks once.
     fn failure_time(&self) -> Option<Duration>;
+    /// Returns what to report about the disks, after a registration and after each order.
+    fn condition(&self) -> Option<HostCondition> {
+        None
+    }
     /// Durably creates a volume's directory and returns its inode number. An existing one is kept.
     ///
     /// # Errors

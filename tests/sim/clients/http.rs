@@ -1,4 +1,4 @@
-//! An HTTP client over simulated sockets. Each request uses its own connection.
+//! An HTTP client over simulated sockets. Most requests use their own connection.
 
 use std::collections::VecDeque;
 use std::io;
@@ -115,6 +115,26 @@ pub(crate) async fn exchange(
     read_response(response).await
 }
 
+/// A connection for one request after another.
+pub(crate) struct KeptConnection {
+    target: String,
+    sender: http1::SendRequest<Full<Bytes>>,
+    _connection: Connection,
+}
+
+impl KeptConnection {
+    pub(crate) async fn open(target: &str) -> io::Result<Self> {
+        let (sender, connection) = handshake(TcpStream::connect(target).await?).await?;
+        Ok(Self { target: target.to_owned(), sender, _connection: connection })
+    }
+
+    pub(crate) async fn send(&mut self, http_request: &HttpRequest) -> io::Result<HttpResponse> {
+        let request = build_request(&self.target, http_request, None)?;
+        self.sender.ready().await.map_err(io::Error::other)?;
+        read_response(self.sender.send_request(request).await.map_err(io::Error::other)?).await
+    }
+}
+
 /// The event stream of a subscribed scheduler. Dropping it closes the connection.
 pub(crate) struct Events {
     pub(crate) stream_id: String,
@@ -164,10 +184,26 @@ async fn start_request(
     http_request: &HttpRequest,
     stream_id: Option<&str>,
 ) -> io::Result<(Response<Incoming>, Connection)> {
-    let (mut sender, driver) =
+    let (mut sender, connection) = handshake(stream).await?;
+    let request = build_request(target, http_request, stream_id)?;
+    Ok((sender.send_request(request).await.map_err(io::Error::other)?, connection))
+}
+
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> io::Result<(http1::SendRequest<Full<Bytes>>, Connection)> {
+    let (sender, driver) =
         http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     let mut connection = Connection::new();
     connection.spawn(driver);
+    Ok((sender, connection))
+}
+
+fn build_request(
+    target: &str,
+    http_request: &HttpRequest,
+    stream_id: Option<&str>,
+) -> io::Result<Request<Full<Bytes>>> {
     let mut request = Request::builder()
         .method(http_request.method.clone())
         .uri(&http_request.path)
@@ -180,9 +216,7 @@ async fn start_request(
     if let Some(stream_id) = stream_id {
         request = request.header(STREAM_ID, stream_id);
     }
-    let request = request.body(Full::new(Bytes::from(http_request.body.clone())));
-    let request = request.map_err(io::Error::other)?;
-    Ok((sender.send_request(request).await.map_err(io::Error::other)?, connection))
+    request.body(Full::new(Bytes::from(http_request.body.clone()))).map_err(io::Error::other)
 }
 
 async fn read_response(response: Response<Incoming>) -> io::Result<HttpResponse> {

@@ -12,6 +12,7 @@
 //! - `administrator.rs`: changes shared settings and a framework's principal
 //! - `leadership_probe.rs`: looks for stale responses from a deposed leader
 //! - `probe.rs`: checks that the cluster serves requests
+//! - `steady.rs`: keeps writing on one connection
 
 pub(crate) mod administrator;
 pub(crate) mod borrower;
@@ -26,3 +27,4 @@ pub(crate) mod operator_model;
 pub(crate) mod probe;
 pub(crate) mod scheduler;
 pub(crate) mod services;
+pub(crate) mod steady;

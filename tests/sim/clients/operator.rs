@@ -42,6 +42,8 @@ pub(crate) struct ClientContext {
     /// Whether agents may start with old disk copies. A purge skips the volumes that such an agent
     /// reports as unavailable.
     pub(crate) disks_are_restored: bool,
+    /// Whether the masters' disks may fill up, so that calls may get 507.
+    pub(crate) disks_fill: bool,
 }
 
 impl ClientContext {
@@ -227,7 +229,7 @@ impl Operator {
         let Some(request) = self.request(&changes) else { return Ok(()) };
         let outcome = match self.send_with_retry(&request).await {
             Some(outcome) => outcome,
-            // No leader was found, so nothing was executed.
+            // Nothing was executed.
             None => return Ok(()),
         };
         match outcome {
@@ -380,8 +382,8 @@ impl Operator {
     }
 
     /// Sends the request to one master after another until the leader responds. Returns `None` if
-    /// the run ends before anything was executed. Reads and calls with a key are retried while
-    /// their outcome is unknown.
+    /// the disks are full, or the run ends, before anything was executed. Reads and calls with a
+    /// key are retried while their outcome is unknown.
     async fn send_with_retry(&mut self, request: &HttpRequest) -> Option<Outcome> {
         let is_repeatable = request.key.is_some() || request.method == Method::GET;
         let mut is_in_doubt = false;
@@ -403,6 +405,13 @@ impl Operator {
                     StatusCode::SERVICE_UNAVAILABLE => self.target = self.random_master(),
                     StatusCode::GATEWAY_TIMEOUT if is_repeatable => is_in_doubt = true,
                     StatusCode::GATEWAY_TIMEOUT => return Some(Outcome::Unknown),
+                    // The final check of the models shows that such a call had no effect. An
+                    // earlier attempt may still commit, so a call in doubt is repeated.
+                    StatusCode::INSUFFICIENT_STORAGE if self.shared.disks_fill => {
+                        if !is_in_doubt {
+                            return None;
+                        }
+                    }
                     _ => return Some(Outcome::Rejected(response)),
                 },
                 SendResult::NotSent => self.target = self.random_master(),

@@ -13,12 +13,14 @@ use agent::{
 };
 use agent_protocol::backup::{BackupWork, WorkStatus};
 use agent_protocol::transfer::{Transfer, TransferStatus};
+use agent_protocol::usage::{DiskCondition, HostCondition};
 use clap::Parser;
 use parking_lot::Mutex;
 use raft::adapter::env::{Disk, File, Network};
 use raft_test_support::disk::SimDisk;
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use resources::resource::Resource;
 use resources::types::id::Seq;
@@ -46,6 +48,7 @@ pub(crate) struct Machine {
     pub(crate) refused_addresses: RefusedAddresses,
     pub(crate) observations: Arc<Mutex<Observations>>,
     pub(crate) takes_hints: bool,
+    pub(crate) answers_probes: bool,
 }
 
 #[derive(Parser)]
@@ -85,6 +88,9 @@ impl Machine {
             Err(_) if self.disk.is_off() => return std::future::pending().await,
             Err(reason) => return Err(format!("agent {}: {reason}", self.id).into()),
         };
+        if self.answers_probes {
+            tokio::spawn(super::probes::answer());
+        }
         let network = SimNetwork { refused_addresses: self.refused_addresses.clone() };
         let connect = move |address: String| {
             let connecting = network.connect(address);
@@ -269,6 +275,19 @@ impl Directories for VolumeDirs {
         let mut state = self.state.lock();
         let is_failing = std::mem::take(&mut state.is_failing);
         is_failing.then(|| Duration::from_millis(state.random.random_range(0..1_500)))
+    }
+
+    /// The values are random, and so mostly wrong. They may change only the order of candidates.
+    fn condition(&self) -> Option<HostCondition> {
+        let mut state = self.is_low_on_disk.then(|| self.state.lock())?;
+        let random = &mut state.random;
+        let disk = DiskCondition {
+            path: "agent".to_owned(),
+            used_percent: *[None, Some(0), Some(98), Some(100)].choose(random)?,
+            free_bytes: *[None, Some(0), Some(10 << 20), Some(u64::MAX)].choose(random)?,
+            is_read_only: random.random_ratio(1, 8),
+        };
+        Some(HostCondition { disks: vec![disk], ..HostCondition::default() })
     }
 
     fn make(&self, seq: Seq, source: CreateSource, volume: &Resource) -> Result<u64, String> {

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use turmoil::net::{TcpListener, TcpStream};
 
-const PORT: u16 = 5051;
+pub(super) const PORT: u16 = 5051;
 /// Shorter than a real leader's, to keep the runs short.
 const INTERVAL: Duration = Duration::from_secs(2);
 

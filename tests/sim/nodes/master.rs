@@ -1,17 +1,18 @@
 //! A simulated master machine. It runs the real master over simulated sockets, disk and clock.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
 use master::leader::WallClock;
 use master::{Master, World};
 use parking_lot::Mutex;
-use raft::adapter::env::Network;
-use raft::{Environment, Limits, StartError};
+use raft::adapter::env::{FatalHook, Network};
+use raft::{Environment, FatalError, Limits, StartError};
 use raft_test_support::disk::SimDisk;
 use raft_test_support::faulty::{Faults, FaultyNetwork};
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
@@ -19,12 +20,16 @@ use raft_test_support::recorder::Recorder;
 use resources::types::time::Timestamp;
 use tokio::runtime::Handle;
 
+use crate::fault_profile::FaultProfile;
 use crate::nodes::threads::DelayedThreadPool;
 use crate::world::delayed_acks::{Gate, GatedNetwork};
 
 /// Public port of masters.
 pub(crate) const PORT: u16 = 5050;
-const PEER_PORT: u16 = 6050;
+pub(crate) const PEER_PORT: u16 = 6050;
+pub(crate) const WORK_DIR: &str = "master";
+/// Small enough that a few seconds of load fill a segment.
+pub(crate) const TINY_JOURNAL_BYTES: usize = 24 << 10;
 /// An agent's timeout is the product of these two.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const PINGS_MISSED_MAX: u32 = 3;
@@ -47,6 +52,7 @@ pub(crate) type Masters = BTreeMap<u64, RunningMaster>;
 pub(crate) struct Machine {
     pub(crate) id: u64,
     pub(crate) disk: SimDisk,
+    pub(crate) limits: Limits,
     pub(crate) threads: Arc<DelayedThreadPool>,
     pub(crate) faults: Arc<Faults>,
     pub(crate) ack_gate: Arc<Gate>,
@@ -63,6 +69,8 @@ pub(crate) struct Machine {
     pub(crate) spans_elections: bool,
     /// Whether leaders call the agents, and the spare machine runs a cluster of its own.
     pub(crate) has_rivals: bool,
+    /// Whether this is the liveness mode, in which masters probe each other.
+    pub(crate) is_degraded: bool,
 }
 
 pub(crate) fn name(id: u64) -> String {
@@ -106,7 +114,7 @@ fn config(id: u64, size: u64, has_rivals: bool) -> master::Config {
         &format!("--listen={}", public_address(id)),
         &format!("--peer-listen=0.0.0.0:{PEER_PORT}"),
         &members,
-        "--work-dir=master",
+        &format!("--work-dir={WORK_DIR}"),
         &format!("--agent-ping-timeout={}secs", PING_INTERVAL.as_secs()),
         &format!("--max-agent-ping-timeouts={PINGS_MISSED_MAX}"),
         "--allocation-interval=200ms",
@@ -114,15 +122,41 @@ fn config(id: u64, size: u64, has_rivals: bool) -> master::Config {
     command_line.flags.into_config().unwrap()
 }
 
-fn limits() -> Limits {
-    Limits {
+/// In the liveness mode a disk can fill up, and so little is cached that damage is read.
+pub(crate) fn disk(profile: &FaultProfile) -> SimDisk {
+    let disk = SimDisk::default();
+    if profile.is_degraded { disk.with_capacity(1 << 30).with_page_cache(16 << 10) } else { disk }
+}
+
+pub(crate) fn limits(profile: &FaultProfile, seed: u64) -> Limits {
+    let limits = Limits {
         snapshot_entries: 60,
         kept_entries: 10,
-        // Small enough that a few seconds of load fill a segment.
-        journal_bytes: 24 << 10,
+        journal_bytes: TINY_JOURNAL_BYTES,
         audit_log_bytes: 256 << 10,
         divergence_check_interval: Duration::from_secs(1),
         ..Limits::default()
+    };
+    if !profile.is_degraded {
+        return limits;
+    }
+    Limits {
+        // The journal is also the reserve for a full disk. The larger one outlasts a run.
+        journal_bytes: if seed.is_multiple_of(2) { TINY_JOURNAL_BYTES } else { 1 << 20 },
+        cache_bytes: 2 << 10,
+        // Without a scrub, a transfer or a restart is the first to read the damage.
+        scrub_interval: Duration::from_secs(if seed.is_multiple_of(3) { 4 } else { 600 }),
+        ..limits
+    }
+}
+
+/// Records a fatal error with its cause, as the process logs it.
+struct Exit(Recorder);
+
+impl FatalHook for Exit {
+    fn fatal(&self, error: &FatalError) {
+        let cause = error.source().map(|cause| format!(": {cause}"));
+        self.0.record(format!("{error}{}", cause.unwrap_or_default()));
     }
 }
 
@@ -145,11 +179,11 @@ impl Machine {
             network: network.clone(),
             disk: Arc::new(self.disk.clone()),
             executor: self.threads.clone(),
-            fatal: Arc::new(self.fatal.clone()),
+            fatal: Arc::new(Exit(self.fatal.clone())),
         };
         let skew = self.skew.clone();
         let wall = WallClock::new(move || wall_time(skew.load(Ordering::Relaxed)));
-        let world = World { environment, limits: limits(), wall };
+        let world = World { environment, limits: self.limits.clone(), wall };
         let mut config = config(self.id, size, self.has_rivals);
         if self.has_losses {
             config.agent_reregister_timeout = Duration::from_secs(4);
@@ -162,7 +196,8 @@ impl Machine {
             // The power failed during startup.
             Err(_) if self.disk.is_off() => std::future::pending().await,
             Err(error)
-                if matches!(error, StartError::Wiped(_)) || is_removal(&error.to_string()) =>
+                if matches!(error, StartError::Wiped(_) | StartError::Corrupt { .. })
+                    || is_removal(&error.to_string()) =>
             {
                 self.fatal.record(error.to_string());
                 std::future::pending().await
@@ -177,6 +212,9 @@ impl Machine {
         if self.has_rivals {
             tokio::spawn(super::hints::send(master.clone()));
         }
+        if self.is_degraded {
+            master.watch_fitness(network.clone(), super::probes::ask);
+        }
         let listener = network.listen(&format!("0.0.0.0:{PORT}")).await?;
         let peer = SocketAddr::from(([10, 0, 0, 1], 1));
         loop {
@@ -184,6 +222,11 @@ impl Machine {
             tokio::spawn(master.serve(stream, peer));
         }
     }
+}
+
+/// Returns the time that the masters compare in their tests of fitness.
+pub(crate) fn system_time() -> SystemTime {
+    UNIX_EPOCH + EPOCH + turmoil::sim_elapsed().unwrap_or_default()
 }
 
 /// Returns the time of a wall clock that is off by `skew` seconds.

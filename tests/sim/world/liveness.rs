@@ -66,17 +66,32 @@ impl World {
         condition: &str,
         client: impl Fn() -> F + 'static,
     ) -> Result<(), Violation> {
+        self.run_probe_unless(limit, condition, client, |_| false).map(drop)
+    }
+
+    /// Like `run_probe`, but returns false if the limit has passed and the cluster is excused.
+    pub(super) fn run_probe_unless<F: Future<Output = turmoil::Result> + 'static>(
+        &mut self,
+        limit: Duration,
+        condition: &str,
+        client: impl Fn() -> F + 'static,
+        is_excused: impl Fn(&Self) -> bool,
+    ) -> Result<bool, Violation> {
         let (machine, started) = (format!("probe{}", self.elapsed().as_millis()), self.elapsed());
         self.sim.host(machine.as_str(), client);
         while self.sim.is_host_running(machine.as_str()) {
             self.tick()?;
             if self.elapsed() > started + limit {
+                if is_excused(self) {
+                    self.sim.crash(machine.as_str());
+                    return Ok(false);
+                }
                 return Err(format!(
                     "a connected majority served no request for {limit:?} {condition}"
                 ));
             }
         }
         self.trace_event(&format!("served {condition} after {:?}", self.elapsed() - started));
-        Ok(())
+        Ok(true)
     }
 }

@@ -6,7 +6,7 @@
 //! - `triggered_faults.rs`: injects faults at specific moments
 //! - `late_acks.rs`, `delayed_acks.rs`: the late acknowledgement fault, and its network wrapper
 //! - `liveness.rs`: checks that the cluster serves under a degraded network
-//! - `degraded.rs`: the liveness mode, in which the faults of a minority last
+//! - `degraded/`: the liveness mode, in which the faults of a minority last
 //! - `power.rs`: power cuts, kills and restarts
 //! - `restored.rs`: agents that start with an old disk copy
 //! - `rollback.rs`: masters that all start with old disk copies
@@ -42,6 +42,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
+use self::degraded::Degradations;
 use self::faults::Partition;
 use self::late_acks::LateAcks;
 use self::members::Replacement;
@@ -91,6 +92,7 @@ pub(crate) struct World {
     /// Paused masters, with their resume times.
     paused: BTreeMap<u64, Duration>,
     disk_swaps: DiskSwaps,
+    degradations: Degradations,
     previous: PreviousStep,
     late_acks: Option<LateAcks>,
     replacement: Option<Replacement>,
@@ -101,7 +103,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, profile: FaultProfile) -> Self {
-        let seed_guard = SeedGuard::new(seed);
+        let seed_guard = SeedGuard::new(seed).with_system_clock(master::system_time);
         let mut random = StdRng::seed_from_u64(seed);
         let mut sim = simulator(seed, &profile);
         let (running, observations) =
@@ -111,7 +113,9 @@ impl World {
         for id in 1..=size.masters + 1 {
             let machine = master::Machine {
                 id,
-                disk: SimDisk::default().with_latency(random.random()),
+                disk: master::disk(&profile).with_latency(random.random()),
+                limits: master::limits(&profile, seed),
+                is_degraded: profile.is_degraded,
                 threads: Arc::new(DelayedThreadPool::new(random.random())),
                 faults: Arc::default(),
                 ack_gate: Arc::default(),
@@ -139,6 +143,7 @@ impl World {
             has_spare: masters[&(size.masters + 1)].is_enabled.clone(),
             agents: size.agents,
             disks_are_restored: profile.faults.contains(&Fault::AgentRestored),
+            disks_fill: profile.is_degraded,
         };
         if let Some(parameters) = profile.routine {
             observations.lock().routine = Some(Routine::new(parameters));
@@ -163,6 +168,7 @@ impl World {
             partitions: Vec::new(),
             paused: BTreeMap::new(),
             disk_swaps: DiskSwaps::default(),
+            degradations: Degradations::default(),
             previous: PreviousStep::default(),
             late_acks: None,
             replacement: None,
@@ -248,6 +254,7 @@ impl World {
         if let Some(violation) = self.observations.lock().violation.take() {
             return Err(violation);
         }
+        self.stop_damaged_master()?;
         self.no_master_exits().map(|()| clients_done)
     }
 
@@ -295,6 +302,7 @@ impl World {
         let mut idle_steps = 0;
         while idle_steps < QUIESCENT_STEPS {
             let clients_done = self.tick()?;
+            self.replace_damaged_master();
             self.advance_replacement();
             let is_idle = clients_done && self.is_quiescent() && self.have_tasks_ended();
             idle_steps = if is_idle { idle_steps + 1 } else { 0 };
@@ -470,6 +478,7 @@ fn agents(
             refused_addresses,
             observations,
             takes_hints,
+            answers_probes: profile.is_degraded,
         };
         let host = machine.clone();
         sim.host(agent::name(id), move || host.clone().run(masters));

@@ -48,7 +48,7 @@ impl World {
     }
 
     /// Returns whether the machine is running normally and can take a fault.
-    fn is_up(&self, machine: &str) -> bool {
+    pub(super) fn is_up(&self, machine: &str) -> bool {
         !self.down.contains_key(machine)
             && !self.retired.contains(machine)
             && !self.is_restored(machine)

@@ -1,5 +1,5 @@
-//! A network wrapper that can cut connections, degrade links, pause all traffic and falsify probe
-//! results.
+//! A network wrapper that can cut connections, degrade links, close ports, pause all traffic and
+//! falsify probe results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,6 +14,7 @@ use raft::adapter::env::{BoxFuture, Listener, Network, Socket};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
@@ -38,6 +39,16 @@ struct State {
     falsified_probes: u64,
     /// The faults of the connections that this node opens, by their address.
     links: BTreeMap<String, LinkFault>,
+    closed_ports: watch::Sender<BTreeMap<u16, ClosedPort>>,
+}
+
+/// What a firewall does with new connections to a port. Established ones go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClosedPort {
+    /// The caller gets an error at once.
+    Refuses,
+    /// The caller waits. This needs the simulated network, in which no kernel accepts for a process.
+    Drops,
 }
 
 /// A fault of the packets that a node sends, as it appears through TCP.
@@ -80,6 +91,15 @@ impl Faults {
         let links = &mut self.0.lock().links;
         links.remove(&address);
         links.extend(fault.map(|fault| (address, fault)));
+    }
+
+    /// Closes a port of this node to new connections, or opens it again.
+    pub fn set_port(&self, port: u16, closed: Option<ClosedPort>) {
+        self.0.lock().closed_ports.send_if_modified(|ports| {
+            let before = ports.remove(&port);
+            ports.extend(closed.map(|it| (port, it)));
+            before != closed
+        });
     }
 
     /// Pauses reads, writes and accepts without closing anything, like a stopped process.
@@ -191,7 +211,12 @@ impl Network for FaultyNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let inner = self.inner.listen(address).await?;
-            let listener = FaultyListener { inner, faults: self.faults.clone() };
+            let listener = FaultyListener {
+                address: inner.local_address()?,
+                inner: Mutex::new(Some(inner.into())),
+                network: self.inner.clone(),
+                faults: self.faults.clone(),
+            };
             Ok(Box::new(listener) as Box<dyn Listener>)
         })
     }
@@ -218,8 +243,25 @@ impl Network for FaultyNetwork {
 }
 
 struct FaultyListener {
-    inner: Box<dyn Listener>,
+    /// `None` while the port refuses connections.
+    inner: Mutex<Option<Arc<dyn Listener>>>,
+    address: SocketAddr,
+    network: Arc<dyn Network>,
     faults: Arc<Faults>,
+}
+
+impl FaultyListener {
+    /// Accepts a connection, or keeps the port closed forever.
+    async fn accept_unless(&self, closed: Option<ClosedPort>) -> io::Result<Box<dyn Socket>> {
+        let bound = self.inner.lock().take().filter(|_| closed != Some(ClosedPort::Refuses));
+        let listener = match bound {
+            Some(listener) => listener,
+            None if closed == Some(ClosedPort::Refuses) => return std::future::pending().await,
+            None => self.network.listen(&self.address.to_string()).await?.into(),
+        };
+        *self.inner.lock() = Some(listener.clone());
+        if closed.is_some() { std::future::pending().await } else { listener.accept().await }
+    }
 }
 
 impl Listener for FaultyListener {
@@ -229,13 +271,21 @@ impl Listener for FaultyListener {
                 if self.faults.is_paused(context) { Poll::Pending } else { Poll::Ready(()) }
             })
             .await;
-            let socket = self.inner.accept().await?;
+            let mut ports = self.faults.0.lock().closed_ports.subscribe();
+            let socket = loop {
+                let closed = ports.borrow_and_update().get(&self.address.port()).copied();
+                tokio::select! {
+                    biased;
+                    _ = ports.changed() => {}
+                    socket = self.accept_unless(closed) => break socket?,
+                }
+            };
             let cut = self.faults.0.lock().cut.clone();
             Ok(self.faults.socket(socket, cut, None))
         })
     }
     fn local_address(&self) -> io::Result<SocketAddr> {
-        self.inner.local_address()
+        Ok(self.address)
     }
 }
 
