@@ -1,4 +1,7 @@
-//! A master that could not lead is reported, and hands over if it leads.
+//! A master that could not lead is reported, and hands over if it leads. One that could not take
+//! part in a commit is no spare.
+
+use std::path::Path;
 
 use chaos::cluster::Member;
 use chaos::cluster::network::{Endpoint, Network};
@@ -6,7 +9,7 @@ use chaos::cluster::proxy::LinkState;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::support::harness::{DEADLINE, DevCluster, holdfast};
+use crate::support::harness::{DEADLINE, DevCluster, holdfast, stderr_of};
 use crate::support::request::send_once;
 use crate::support::wait;
 
@@ -72,6 +75,44 @@ async fn a_master_without_the_key_is_reported_and_hands_over() {
     expect(&dev, "server elections", " unfit").await;
     dev.cluster.stop_members(&[Member::Master(dev.leader().await)]).await.unwrap();
     expect_election(&dev, "stop").await;
+}
+
+#[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
+async fn a_follower_that_cannot_catch_up_is_no_spare() {
+    let mut dev = DevCluster::start(3, 1);
+    expect(&dev, "server transfer-leader 1", "1 voter leader").await;
+    dev.cluster.stop_members(&[Member::Master(2)]).await.unwrap();
+    // Large ACLs grow the log but not the state, until the third master needs a Raft snapshot.
+    let anyone = json!([{"principals": {"type": "ANY"}, "acls": {"type": "ANY"}}]);
+    for round in 0.. {
+        let metrics = dev.client.text(&dev.leader_address().await, "/metrics").await.unwrap();
+        let purged = metrics.lines().find_map(|it| it.strip_prefix("master_raft_purged_index "));
+        if purged.is_some_and(|index| index.parse::<f64>().unwrap() > 20.0) {
+            break;
+        }
+        assert!(round < 500, "the log is not purged");
+        let names = Vec::from_iter((0..2_000).map(|it| format!("{round:0100}{it:0100}")));
+        let rule = json!({"principals": {"values": names}, "roles": {"type": "ANY"}});
+        let acls = json!({"reserve_resources": [rule], "manage_acls": anyone}).to_string();
+        let reply = dev.request(Method::PUT, "/api/v1/acls?force=true", &[], &acls).await;
+        reply.expect("acls", 200, "");
+    }
+    // It answers heartbeats, but cannot create the file of the download.
+    let work_dir = Path::new(&dev.cluster.layout().masters[2].work_dir);
+    let download = work_dir.join("raft-snapshot.partial");
+    std::os::unix::fs::symlink(dev.dir().join("missing/file"), &download).unwrap();
+    dev.cluster.start(Member::Master(2)).unwrap();
+    let verdict = "no spare: it is behind the leader the cluster can lose 0 masters";
+    expect(&dev, "status", verdict).await;
+    expect(&dev, "server list", "3 voter answering").await;
+    let masters = dev.cluster.masters().join(",");
+    let removal =
+        stderr_of(&holdfast(&["--master", &masters, "server", "remove", "2", "--dry-run"]));
+    assert!(removal.contains("writes may stop without master 2"), "{removal}");
+
+    std::fs::remove_file(download).unwrap();
+    expect(&dev, "status", "the cluster can lose 1 master").await;
 }
 
 /// Waits until an election with this cause is listed.

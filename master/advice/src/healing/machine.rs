@@ -77,7 +77,7 @@ pub(super) fn gather<'a>(
         is_drained: own.is_empty() && matches!(agent.activation, Activation::Drained(_)),
         others: others.iter().take(OTHERS_MAX).map(|it| it.info.hostname.as_str()).collect(),
         awaited: awaited.first().map(|it| it.info.hostname.as_str()),
-        master: master_on(agent, masters),
+        master: master_on([&agent.info.hostname, &agent.info.host], masters),
         hold: (view.wall < state.healing().paused_until).then_some(Hold::Paused).or(is_restoring),
         cycle,
         rescues: if cycle.is_some() { rescues(adviser, agent) } else { Vec::new() },
@@ -87,9 +87,10 @@ pub(super) fn gather<'a>(
     }
 }
 
-/// Returns a master that answers from an agent's machine, and whether the quorum needs the machine.
-fn master_on(agent: &Agent, masters: &[Master]) -> Option<(u64, bool)> {
-    let names = [agent.info.hostname.as_str(), agent.info.host.trim_matches(['[', ']'])];
+/// Returns a master that answers from the machine with these names, and whether the quorum needs
+/// the machine.
+fn master_on(names: [&str; 2], masters: &[Master]) -> Option<(u64, bool)> {
+    let names = names.map(|it| it.trim_matches(['[', ']']));
     let is_there = |master: &&Master| {
         master.addresses.iter().filter_map(|it| Address::parse_lenient(it)).any(|address| {
             names.iter().any(|it| it.eq_ignore_ascii_case(address.host().trim_matches(['[', ']'])))
@@ -123,4 +124,24 @@ fn rescues(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Rescue> {
         Some(Rescue { service, index: it.index, loses: step.loses, backup_age })
     });
     found.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quorum_needs_a_machine_unless_the_spares_elsewhere_are_a_majority() {
+        for (spares, is_needed) in [([true; 3], false), ([true, false, true], true)] {
+            let masters = Vec::from_iter((1..).zip(spares).map(|(id, is_spare)| Master {
+                id: MasterId(id),
+                is_voter: true,
+                is_spare,
+                answers: true,
+                addresses: vec![format!("m{id}:5050")],
+            }));
+            assert_eq!(master_on(["m3", "10.0.0.3"], &masters), Some((3, is_needed)));
+            assert_eq!(master_on(["a1", "10.0.0.4"], &masters), None);
+        }
+    }
 }

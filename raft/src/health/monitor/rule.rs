@@ -208,7 +208,10 @@ mod tests {
 
     #[test]
     fn a_leader_that_always_has_work_and_makes_progress_stays() {
-        let busy = |tick| Sample { positions: [Some(tick / 12); _], ..waiting(&[]) };
+        // The public port has no work. It is either open or lost.
+        let position = |tick: u64, stage| (stage != Stage::PublicPath).then_some(tick / 12);
+        let busy =
+            |tick| Sample { positions: Stage::ALL.map(|it| position(tick, it)), ..waiting(&[]) };
         assert_eq!(verdict(&mut rule(), busy), None);
     }
 
