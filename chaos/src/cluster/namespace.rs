@@ -106,13 +106,15 @@ impl Namespace {
     /// # Errors
     /// Fails if it cannot be started or exits with an error.
     pub fn run(&self, program: &str, arguments: &[&str]) -> anyhow::Result<()> {
+        run(self.command(program, arguments), program)
+    }
+
+    /// Returns the command that runs a program inside the namespace.
+    pub(super) fn command(&self, program: &str, arguments: &[&str]) -> Command {
         let wrapper = self.wrapper();
-        let (first, words) = wrapper.split_first().context("the wrapper is empty")?;
-        let output = Command::new(first).args(words).arg(program).args(arguments).output()?;
-        if !output.status.success() {
-            bail!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
-        }
-        Ok(())
+        let mut command = Command::new(&wrapper[0]);
+        command.args(&wrapper[1..]).arg(program).args(arguments);
+        command
     }
 
     /// Maps a path inside the namespace to one that is reachable from outside.
@@ -121,6 +123,15 @@ impl Namespace {
         let relative = inside.strip_prefix("/").unwrap_or(inside);
         PathBuf::from(format!("/proc/{}/root", self.pid())).join(relative)
     }
+}
+
+/// Runs a command and waits for it. An error has `program` and its standard error.
+pub(super) fn run(mut command: Command, program: &str) -> anyhow::Result<()> {
+    let output = command.output()?;
+    if !output.status.success() {
+        bail!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
+    }
+    Ok(())
 }
 
 impl Drop for Namespace {

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::cluster::namespace::Namespace;
+use crate::cluster::namespace::{self, Namespace};
 use crate::cluster::proxy::{LinkState, NetnsHandle, Upstream};
 use crate::cluster::{Cluster, Member, proxy};
 
@@ -144,8 +144,23 @@ impl Network {
     }
 
     /// Like [`Self::drop_packets_to`], but established connections keep working.
-    pub(crate) fn drop_new_connections_to(&self, address: &str) -> anyhow::Result<()> {
-        self.filter(&drop_rule(address, "tcp flags syn")?)
+    pub(crate) async fn drop_new_connections_to(&self, address: &str) -> anyhow::Result<()> {
+        self.filter_at_once(&drop_rule(address, "tcp flags syn")?).await
+    }
+
+    /// Removes the packet filter without blocking the caller's task.
+    pub(crate) async fn open_ports(&self) -> anyhow::Result<()> {
+        self.filter_at_once(NO_FILTER).await
+    }
+
+    /// Changes all namespaces concurrently, for a caller that measures time.
+    async fn filter_at_once(&self, rules: &str) -> anyhow::Result<()> {
+        let mut changes = JoinSet::new();
+        for (namespace, _) in self.hosts.values() {
+            let command = namespace.command(NFT, &[rules]);
+            changes.spawn_blocking(move || namespace::run(command, NFT));
+        }
+        changes.join_all().await.into_iter().collect()
     }
 
     /// Like [`Self::drop_packets_to`], but only for the packets of one process.

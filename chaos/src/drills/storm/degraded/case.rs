@@ -204,17 +204,16 @@ impl Injector {
             Fault::LargeMessages => set_links(LinkState::SmallOnly)?,
             Fault::CpuLimit => Box::new(CpuLimit::set(pid, CPU_QUOTA, CPU_PERIOD)?),
             Fault::ClosedPort => {
-                network()?.drop_new_connections_to(&cluster.layout().masters[master].http)?;
+                network()?.drop_new_connections_to(&cluster.layout().masters[master].http).await?;
                 Box::new(())
             }
         })
     }
 
     /// Ends a fault of the network.
-    pub(super) fn heal(&self, fault: Fault) -> anyhow::Result<()> {
+    pub(super) async fn heal(&self, fault: Fault) -> anyhow::Result<()> {
         let Some(network) = &self.network else { return Ok(()) };
         network.open_links();
-        // Changing the packet filter takes time, which would count towards the pause.
-        if fault == Fault::ClosedPort { network.heal() } else { Ok(()) }
+        if fault == Fault::ClosedPort { network.open_ports().await } else { Ok(()) }
     }
 }

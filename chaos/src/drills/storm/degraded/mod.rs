@@ -175,10 +175,11 @@ async fn measure(
     let resumed = probes.write_until_success(began + case.duration(), patience).await?.is_some();
     let ended = Instant::now();
     drop(active);
-    injector.heal(case.fault)?;
     masters.iter().for_each(|master| fixture.record.fault_ended(&name(master), fault));
 
-    let healed = probes.write_until_success(ended, DEADLINE).await?;
+    // The writes go on meanwhile, because a time without any would count as a pause.
+    let probing = probes.write_until_success(ended, DEADLINE);
+    let ((), healed) = tokio::try_join!(biased; injector.heal(case.fault), probing)?;
     let limit = DEADLINE.as_secs();
     let healed = healed.with_context(|| format!("no write in {limit} s after the fault"))?;
     probes.finish().await;
