@@ -10,7 +10,6 @@ use openraft::{Instant as _, RaftState};
 use tokio::sync::oneshot;
 
 use crate::adapter::types::{LogId, Raft, Types, Vote};
-use crate::leadership::LeaderContact;
 use crate::machine::Machine;
 use crate::membership::peers::Members;
 use crate::network::Handshake;
@@ -38,27 +37,24 @@ pub(crate) fn best_successor<M: Machine>(
     })
 }
 
-/// Returns whether another voter with free disk space can lead.
+/// Returns whether this node leads, and another voter with free disk space can take over.
+///
+/// A full follower skips only the early elections, so that the others try first. It must still
+/// campaign, because they may be full too, or lack some of its entries.
 pub(crate) fn has_successor_with_space<M: Machine>(
     raft: &Raft<M>,
     handshake: &Handshake,
-    leader_contact: &LeaderContact,
     timeout: Duration,
 ) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
-    let mut others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
-    match metrics.heartbeat.as_ref() {
-        Some(last_acks) => others.any(|id| {
-            let at = last_acks.get(&id).copied().flatten();
-            at.is_some_and(|at| at.elapsed() < timeout)
-                && !handshake.is_full(id)
-                && !handshake.is_degraded(id)
-        }),
-        // A follower cannot tell which peers respond, so it lets them try first. It must not wait
-        // longer: they may be full too, or lack some of its entries.
-        None => leader_contact.last().is_some_and(|at| at.elapsed() < timeout * 2),
-    }
+    let Some(last_acks) = &metrics.heartbeat else { return false };
+    metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).any(|id| {
+        let at = last_acks.get(&id).copied().flatten();
+        at.is_some_and(|at| at.elapsed() < timeout)
+            && !handshake.is_full(id)
+            && !handshake.is_degraded(id)
+    })
 }
 
 /// Steps down after a transfer that `to` did not complete.

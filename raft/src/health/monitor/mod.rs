@@ -98,15 +98,14 @@ impl<M: Machine> Monitor<M> {
     }
 
     /// Returns the fault with which this node neither leads nor campaigns. A full disk is one only
-    /// if another voter has space.
+    /// for a leader, and only if another voter has space.
     fn reason_to_leave(&self) -> Option<Reason> {
         let Trials { raft, state, handshake, .. } = &*self.trials;
         if state.quarantine().is_active() {
             return Some(Reason::Diverged);
         }
-        (self.disk_reserve.is_full()
-            && has_successor_with_space(raft, handshake, &self.leader_contact, self.timeout))
-        .then_some(Reason::DiskFull)
+        (self.disk_reserve.is_full() && has_successor_with_space(raft, handshake, self.timeout))
+            .then_some(Reason::DiskFull)
     }
 
     fn publish(&self, rule: &Rule) {
