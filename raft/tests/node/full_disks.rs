@@ -85,8 +85,12 @@ impl Single {
     /// Frees the disk, and checks that the node resumes and has lost nothing.
     async fn check_recovery(&mut self) {
         self.disk.free_space();
-        tokio::time::sleep(STALL).await;
-        assert!(!self.node.status().is_disk_full && self.write(0).await);
+        let has_resumed = || {
+            let status = self.node.status();
+            (!status.is_disk_full && status.disk_stalled.is_none()).then_some(())
+        };
+        eventually("the end of the stall", has_resumed).await;
+        assert!(self.write(0).await);
         let is_lost = |key: &&u64| self.node.read(|register| register.get(**key)).is_none();
         assert_eq!(self.acknowledged.iter().find(is_lost), None);
         self.node.build_snapshot().await.unwrap();

@@ -98,10 +98,13 @@ async fn check_full_disks(mut dev: DevCluster, count: usize) {
     let address = &dev.cluster.masters()[dev.leader().await];
     let weights = json!({"type": "UPDATE_WEIGHTS",
         "update_weights": {"weight_infos": [{"role": "ads", "weight": 2}]}});
+    let subscribe = json!({"type": "SUBSCRIBE",
+        "subscribe": {"framework_info": {"user": "nobody", "name": "new"}}});
     for refused in [
         call_leader(&dev, &reserve).await,
         call_leader(&dev, &weights).await,
-        dev.client.send(address, "/api/v1/acls", &json!({"permissive": true})).await,
+        dev.client.send(address, "/api/v1/acls?force=true", &json!({"permissive": true})).await,
+        dev.client.send(address, "/api/v1/scheduler", &subscribe).await,
     ] {
         assert!(matches!(refused, Outcome::Refused { status: 507, .. }), "{refused:?}");
     }

@@ -1,7 +1,7 @@
 //! The disk of a running node, which defers the writes that fail for lack of space.
 //!
 //! A database does not survive a failed write: it would have to be reopened, which writes again.
-//! So the failed write and all later operations on that file are queued in memory, where reads see
+//! So the failed write and all later calls on that file are queued in memory, where reads see
 //! them, and are repeated in order. The file on the disk is thus always in a state that a crash
 //! could have left. A sync may be queued too, so only [`Disk::written`] shows what is durable.
 //!
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{BoxFuture, Disk, File, OpenError};
 
-/// Returns whether an operation has failed for lack of space.
+/// Returns whether a call has failed for lack of space.
 pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -67,7 +67,7 @@ impl DeferringDisk {
         }
     }
 
-    /// Repeats the queued operations, and wakes the callers that wait for space. Returns whether
+    /// Repeats the queued calls, and wakes the callers that wait for space. Returns whether
     /// any write still lacks space.
     pub(crate) fn retry(&self) -> bool {
         let files = self.files.lock().clone();
@@ -81,7 +81,7 @@ impl DeferringDisk {
         has_waiter || self.is_behind()
     }
 
-    /// Returns whether any file has queued operations.
+    /// Returns whether any file has queued calls.
     pub(crate) fn is_behind(&self) -> bool {
         self.files.lock().values().any(|file| file.is_behind())
     }
@@ -164,10 +164,10 @@ struct QueuedFile {
 struct State {
     /// `None` once it is closed or has failed.
     file: Option<Box<dyn File>>,
-    queue: VecDeque<Operation<Box<[u8]>>>,
+    queue: VecDeque<Call<Box<[u8]>>>,
 }
 
-/// The numbers of operations that were ever queued, and of those that have reached the disk.
+/// The numbers of calls that were ever queued, and of those that have reached the disk.
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
     queued: u64,
@@ -183,14 +183,14 @@ enum End {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Operation<Data> {
+enum Call<Data> {
     Write(u64, Data),
     SetLen(u64),
     Sync,
 }
 
-impl<Data: AsRef<[u8]>> Operation<Data> {
-    /// Returns `false` if the operation lacks space and may be repeated. A sync may not: after its
+impl<Data: AsRef<[u8]>> Call<Data> {
+    /// Returns `false` if the call lacks space and may be repeated. A sync may not: after its
     /// failure, the earlier writes may be lost although the next one succeeds.
     fn run(&self, file: &dyn File) -> io::Result<bool> {
         let result = match self {
@@ -211,10 +211,10 @@ impl State {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.queue.iter().fold(self.file()?.len()?, |len, operation| match operation {
-            Operation::Write(offset, data) => len.max(offset + data.len() as u64),
-            Operation::SetLen(len) => *len,
-            Operation::Sync => len,
+        Ok(self.queue.iter().fold(self.file()?.len()?, |len, call| match call {
+            Call::Write(offset, data) => len.max(offset + data.len() as u64),
+            Call::SetLen(len) => *len,
+            Call::Sync => len,
         }))
     }
 
@@ -236,9 +236,9 @@ impl State {
             file.read(offset, stored)?;
         }
         rest.fill(0);
-        for operation in &self.queue {
-            match operation {
-                Operation::Write(start, data) => {
+        for call in &self.queue {
+            match call {
+                Call::Write(start, data) => {
                     let end = start + data.len() as u64;
                     let target = &mut out[clamp(*start)..clamp(end)];
                     let skipped = usize::try_from(offset.saturating_sub(*start)).ok();
@@ -246,8 +246,8 @@ impl State {
                         target.copy_from_slice(&source[..target.len()]);
                     }
                 }
-                Operation::SetLen(len) => out[clamp(*len)..].fill(0),
-                Operation::Sync => {}
+                Call::SetLen(len) => out[clamp(*len)..].fill(0),
+                Call::Sync => {}
             }
         }
         Ok(())
@@ -260,32 +260,32 @@ impl QueuedFile {
         counts.done < counts.queued && counts.end.is_none()
     }
 
-    fn run_or_queue(&self, operation: Operation<&[u8]>) -> io::Result<()> {
+    fn run_or_queue(&self, call: Call<&[u8]>) -> io::Result<()> {
         {
             let state = self.state.read();
             let file = state.file()?;
-            if state.queue.is_empty() && operation.run(file)? {
+            if state.queue.is_empty() && call.run(file)? {
                 return Ok(());
             }
         }
         let mut state = self.state.write();
-        state.queue.push_back(match operation {
-            Operation::Write(offset, data) => Operation::Write(offset, data.into()),
-            Operation::SetLen(len) => Operation::SetLen(len),
-            Operation::Sync => Operation::Sync,
+        state.queue.push_back(match call {
+            Call::Write(offset, data) => Call::Write(offset, data.into()),
+            Call::SetLen(len) => Call::SetLen(len),
+            Call::Sync => Call::Sync,
         });
         self.counts.send_modify(|counts| counts.queued += 1);
         Ok(())
     }
 
-    /// Runs the queued operations until one lacks space.
+    /// Runs the queued calls until one lacks space.
     fn drain(&self) -> io::Result<()> {
         loop {
             let mut state = self.state.write();
-            let (Some(file), Some(operation)) = (&state.file, state.queue.front()) else {
+            let (Some(file), Some(call)) = (&state.file, state.queue.front()) else {
                 return Ok(());
             };
-            match operation.run(file.as_ref()) {
+            match call.run(file.as_ref()) {
                 Ok(true) => drop(state.queue.pop_front()),
                 Ok(false) => return Ok(()),
                 Err(error) => {
@@ -321,12 +321,12 @@ impl File for Handle {
         self.0.state.read().read(offset, out)
     }
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.run_or_queue(Operation::SetLen(len))
+        self.0.run_or_queue(Call::SetLen(len))
     }
     fn sync_data(&self) -> io::Result<()> {
-        self.0.run_or_queue(Operation::Sync)
+        self.0.run_or_queue(Call::Sync)
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.run_or_queue(Operation::Write(offset, data))
+        self.0.run_or_queue(Call::Write(offset, data))
     }
 }

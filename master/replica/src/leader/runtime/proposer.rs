@@ -217,10 +217,10 @@ impl Ticket {
         let failure = match error {
             ProposeError::Unknown if is_unsafe_to_retry => ProposeFailure::Unknown { operation_id },
             ProposeError::NotLeader { .. } => ProposeFailure::NotLeader,
-            ProposeError::DiskFull => ProposeFailure::DiskFull,
             ProposeError::TooLarge { .. } => {
                 ProposeFailure::Overloaded { retry_after: RETRY_AFTER }
             }
+            ProposeError::DiskFull => ProposeFailure::DiskFull,
             ProposeError::NoQuorum
             | ProposeError::Stopped
             | ProposeError::TooNew { .. }
