@@ -85,7 +85,7 @@ impl<M: Machine> Scrubber<M> {
     async fn repair_log(&self) -> io::Result<()> {
         let mut metrics = self.raft.metrics();
         while let Some(index) = self.log.damaged_index() {
-            // `apply` may have read a committed entry while it was intact. If not, it ends the node.
+            // `apply` either has read a committed entry while it was intact, or ends the node.
             let committed = metrics.borrow_watched().local_committed;
             let mut applied = self.state.applied();
             applied.wait_for(|it| *it >= committed).await.map(drop).map_err(io::Error::other)?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raft::{Limits, Node};
-use raft_test_support::register::{Register, padded, put};
+use raft_test_support::register::{Register, put};
 
 use crate::harness::{Cluster, eventually, with_timeout};
 
@@ -29,27 +29,35 @@ fn file(cluster: &Cluster, id: u64, name: &str) -> PathBuf {
     cluster.config(id).work_dir.join(name)
 }
 
-fn offsets(path: &Path, pattern: &[u8]) -> Vec<usize> {
+/// Returns the offsets of all occurrences, if there is any.
+fn found(path: &Path, pattern: &[u8]) -> Option<Vec<usize>> {
     let bytes = fs::read(path).unwrap();
-    let windows = bytes.windows(pattern.len()).enumerate();
-    windows.filter(|(_, it)| *it == pattern).map(|(offset, _)| offset).collect()
+    let starts = (0..bytes.len()).filter(|it| bytes[*it] == pattern[0]);
+    let offsets: Vec<usize> = starts.filter(|it| bytes[*it..].starts_with(pattern)).collect();
+    (!offsets.is_empty()).then_some(offsets)
 }
 
 /// Changes the last byte of each occurrence, since free pages may hold copies.
 fn damage(path: &Path, pattern: &[u8]) {
-    let (offsets, last) = (offsets(path, pattern), pattern.len() - 1);
-    assert!(!offsets.is_empty(), "{} lacks the bytes", path.display());
+    let offsets = found(path, pattern).expect("the file has the bytes");
+    let last = pattern.len() - 1;
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     for offset in offsets {
         file.write_all_at(&[pattern[last] ^ 1], (offset + last) as u64).unwrap();
     }
 }
 
-/// Writes the key that will be damaged, and enough to move its entry into the database.
+/// Moves a node's entries from the journal to the database. It works once, as a side effect.
+async fn flush(node: &Node<Register>) {
+    node.set_cluster_id("cluster").await.unwrap();
+}
+
+/// Writes the key that will be damaged, and others, which evict its entry from the cache.
 async fn write_data(leader: &Node<Register>) {
     leader.propose(put(4242, 1)).await.unwrap();
+    flush(leader).await;
     for key in 1..=4 {
-        leader.propose(padded(key, key, 300 << 10)).await.unwrap();
+        leader.propose(put(key, key)).await.unwrap();
     }
 }
 
@@ -111,6 +119,7 @@ async fn scrub_repairs_the_files_of_a_follower() {
         let follower = cluster.follower().await;
         write_data(cluster.leader().await.0).await;
         cluster.converge().await;
+        flush(&cluster.nodes[&follower]).await;
         if name == SNAPSHOT {
             cluster.nodes[&follower].build_snapshot().await.unwrap();
         }
@@ -143,6 +152,23 @@ async fn backup_fails_on_a_damaged_snapshot_and_succeeds_after_the_repair() {
     export.collect::<Result<Vec<_>, _>>().unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn zeroed_page_of_the_log_stops_only_that_node() {
+    let (mut cluster, leader, late) = with_late_follower().await;
+    let path = file(&cluster, leader, LOG);
+    let log = fs::OpenOptions::new().write(true).open(&path).unwrap();
+    for offset in found(&path, IN_LOG).unwrap() {
+        log.write_all_at(&[0; 4096], offset as u64 / 4096 * 4096).unwrap();
+    }
+    cluster.start_node(late).await;
+    let fatal = eventually("the stop", || cluster.fatal(leader).first().cloned()).await;
+    assert!(fatal.starts_with(&format!("{} is corrupt", path.display())), "{fatal}");
+    cluster.kill(leader);
+    cluster.write(5).await;
+    cluster.converge().await;
+    assert_eq!(cluster.nodes[&late].read(Register::len), 6);
+}
+
 /// No snapshot can cover an entry that is not committed, so the leader has no way to repair it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_entry_that_is_not_applied_stops_the_node() {
@@ -156,14 +182,20 @@ async fn damaged_entry_that_is_not_applied_stops_the_node() {
         let node = node.clone();
         drop(tokio::spawn(async move { node.propose(batch).await }));
     };
-    // The entry reaches the database with the second write, and the third evicts it.
-    propose(padded(4242, 1, 300 << 10));
-    eventually("the flush", || offsets(&path, IN_LOG).pop()).await;
+    let append = async |batch| {
+        let before = node.status().last_log;
+        propose(batch);
+        eventually("the append", || (node.status().last_log > before).then_some(())).await;
+    };
+    append(put(4242, 1)).await;
+    flush(&node).await;
     damage(&path, IN_LOG);
-    propose(put(2, 2));
+    append(put(2, 2)).await;
     cluster.start_node(follower).await;
     let fatal = eventually("the stop", || cluster.fatal(leader).first().cloned()).await;
     assert!(fatal.starts_with(&format!("{} is corrupt: entry ", path.display())), "{fatal}");
-    assert!(!offsets(&path, b"key\xcd\x10\x93").is_empty());
-    assert!(cluster.nodes.values().all(|node| node.read(Register::len) == 1));
+    assert!(found(&path, b"key\xcd\x10\x93").is_some(), "the entry was deleted");
+    for node in cluster.nodes.values() {
+        assert_eq!(node.read(|it| [4242, 4243, 2].map(|key| it.get(key))), [None; 3]);
+    }
 }

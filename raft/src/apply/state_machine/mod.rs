@@ -35,7 +35,9 @@ use crate::hash::Checksum;
 use crate::health::quarantine::Quarantine;
 use crate::log::database::corrupt;
 use crate::machine::{AppliedBatch, Chunk, Machine};
-use crate::snapshot::store::{AppliedPosition, SnapshotHandle, SnapshotSource, SnapshotStore};
+use crate::snapshot::store::{
+    AppliedPosition, SnapshotHandle, SnapshotHeader, SnapshotSource, SnapshotStore,
+};
 
 pub(crate) use digests::{Capture, Digests};
 
@@ -422,22 +424,15 @@ impl<M: Machine> StateMachine<M> {
     /// failed build is fatal. A quarantined state is left to the leader's snapshot.
     pub(crate) async fn repair_snapshot(&self) -> io::Result<()> {
         let captured = self.clone().get_snapshot_builder().await.captured;
-        let Some(CapturedState { position, snapshot, sections }) = captured else { return Ok(()) };
-        // A restart does not apply the entries of a snapshot again, so they must be audited. The
-        // old file may also have deferred writes, for which a build waits.
-        self.shared.audit_log.sync().await;
-        self.wait_until_written().await?;
-        let snapshots = self.shared.snapshots.clone();
-        let build = move || {
-            snapshots.advance(position, M::sections(&snapshot), &mut sections.stored.lock())
-        };
-        self.blocking(build).await?.map(drop)
+        let Some(captured) = captured else { return Ok(()) };
+        self.write_snapshot(captured).await?.map(drop)
     }
 
-    async fn store(&self, captured: CapturedState<M>) -> io::Result<StoredSnapshot> {
-        let CapturedState { position, snapshot, sections } = captured;
-        // If a newer snapshot stays, openraft still gets this position, which it has seen applied.
-        let meta = position.meta();
+    /// Stores a captured state. The inner error is that of the snapshot's file.
+    async fn write_snapshot(
+        &self,
+        CapturedState { position, snapshot, sections }: CapturedState<M>,
+    ) -> io::Result<io::Result<SnapshotHeader>> {
         // The log is purged after a snapshot, so the audit log must be durable first.
         self.shared.audit_log.sync().await;
         self.wait_until_written().await?;
@@ -445,7 +440,13 @@ impl<M: Machine> StateMachine<M> {
         let build = move || {
             snapshots.advance(position, M::sections(&snapshot), &mut sections.stored.lock())
         };
-        let stored = self.blocking(build).await?;
+        self.blocking(build).await
+    }
+
+    async fn store(&self, captured: CapturedState<M>) -> io::Result<StoredSnapshot> {
+        // If a newer snapshot stays, openraft still gets this position, which it has seen applied.
+        let meta = captured.position.meta();
+        let stored = self.write_snapshot(captured).await?;
         let head = stored.map_err(|error| self.fail(FatalError::Snapshot(error)))?;
         self.wait_until_written().await?;
         let source = SnapshotSource::Stored(self.shared.snapshots.clone());
