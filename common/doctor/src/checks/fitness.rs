@@ -53,7 +53,10 @@ fn note(message: String, advice: &str) -> Finding {
 /// Reports the leader's verdict. It is a note, because each lasting cause has its own finding.
 fn missing_spares(view: &Fitness) -> Option<Finding> {
     let obstacles = Vec::from_iter(view.masters.iter().filter_map(|it| {
-        Some(format!("master {} is no spare, because {}", it.id, it.obstacle.as_ref()?))
+        let obstacle = it.obstacle.as_ref()?;
+        let is_reported = it.faults.iter().any(|fault| fault.message == *obstacle);
+        let reason = if is_reported { String::new() } else { format!(", because {obstacle}") };
+        Some(format!("master {} is no spare{reason}", it.id))
     }));
     (view.failures_tolerated == Some(0) && !obstacles.is_empty()).then(|| {
         let message = format!("the cluster can lose no master: {}", obstacles.join("; "));
