@@ -480,3 +480,16 @@ fn a_refused_agent_is_not_absent() {
     check(refused(600, false), Problem, Kind::AgentAbsent, "it was refused 10 min ago (why)");
     check(refused(5, true), Problem, Kind::AgentAbsent, "from its address was refused 5 s ago");
 }
+
+#[test]
+fn deactivated_agents_and_read_only_disks_are_notes() {
+    let remedy = |action: Action, detail: &str| {
+        json!([Remedy::new(RemedyTopic::Other, "c-S0", action.step("act")).because(detail.into())])
+    };
+    let agents = remedy(Action::ReactivateAgent { agent: "c-S0".to_owned() }, "h");
+    let change = diagnostics(&json!({"deactivated_agents": agents}));
+    check(change, Severity::Note, Kind::AgentDeactivated, "no new tasks or volumes: S0 (h)");
+    let change =
+        diagnostics(&json!({"read_only_disks": remedy(Action::Manual, "/d is read-only")}));
+    check(change, Severity::Note, Kind::AgentDiskReadOnly, "cannot write: S0 /d is read-only");
+}

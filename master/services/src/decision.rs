@@ -83,8 +83,8 @@ impl Instance<'_> {
         )
     }
 
-    /// Returns whether it gives up its home, having no volumes there and either an agent that is out
-    /// of service or a disk that cannot create them.
+    /// Returns whether it gives up its home, having no volumes there and either an agent that is
+    /// out of service or a disk that cannot create them.
     pub(super) fn vacates(&self, context: &Context<'_>) -> bool {
         let is_between =
             self.task.is_none() && matches!(self.decision, Decision::Wait(Reason::Transition));

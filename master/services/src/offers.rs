@@ -251,8 +251,8 @@ pub(super) fn demands<'a>(
 }
 
 impl<'a> Matcher<'a, '_> {
-    /// Places new instances in the order of [`Rank`]. With `may_wait`, none takes a disk with a risk
-    /// while an agent that is not offered has a better one.
+    /// Places new instances in the order of [`Rank`]. With `may_wait`, none takes a disk with a
+    /// risk while an agent that is not offered has a better one.
     fn place<'i>(&mut self, new: impl Iterator<Item = &'i Instance<'a>>, may_wait: bool)
     where
         'a: 'i,

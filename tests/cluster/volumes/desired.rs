@@ -106,3 +106,50 @@ async fn the_command_takes_offered_resources_and_repeats_its_first_result() {
     assert_eq!(error["refusals"][0]["reason"], "INSUFFICIENT_RESOURCES");
     assert_eq!(error["refusals"][1]["item"], "volume db/v");
 }
+
+#[tokio::test]
+async fn a_volume_is_placed_again_after_a_failed_create() {
+    let dev = DevCluster::start(1, 2);
+    let (master, path) = (dev.leader_address().await, dev.dir().join("state.yaml"));
+    let run = |line: &str| {
+        let output =
+            holdfast(&Vec::from_iter(["--master", &master].into_iter().chain(line.split(' '))));
+        (output.status.success(), stderr_of(&output) + &String::from_utf8_lossy(&output.stdout))
+    };
+    let apply = |role: &str, flags: &str| {
+        let item = "name: r, resources: {cpus: 0.5}, volumes: [{id: v, size: 8MiB}]";
+        std::fs::write(&path, format!("reservations: [{{role: {role}, {item}}}]")).unwrap();
+        run(&format!("apply -f {} {flags}", path.display()))
+    };
+    // A file in place of the role's directory fails every CREATE.
+    let block = |agent: usize, role: &str| {
+        let roles = dev.work_dir(agent).join("volumes/roles");
+        std::fs::create_dir_all(&roles).unwrap();
+        std::fs::write(roles.join(role), "").unwrap();
+    };
+    let ids = [dev.agent_id(0).await, dev.agent_id(1).await];
+    let planned: Value = serde_json::from_str(&apply("db", "--dry-run -o json").1).unwrap();
+    let bad = ids.iter().position(|id| planned["volumes"][0]["agent_id"] == *id).unwrap();
+    block(bad, "db");
+    // A repeated key gives the result of the second plan too.
+    for _ in 0..2 {
+        let (is_success, text) = apply("db", "--wait --key one");
+        let warning = format!("was placed again, because agent {} failed to create it", ids[bad]);
+        assert!(is_success && text.contains(&warning), "{text}");
+        assert_eq!(dev.slave(1 - bad).await["reserved_resources"]["db"]["disk"], 8.0);
+    }
+    assert_eq!(dev.slave(bad).await["reserved_resources"], json!({}));
+
+    (0..2).for_each(|agent| block(agent, "ads"));
+    let (is_success, text) = apply("ads", "--dry-run -o json");
+    assert!(is_success && !text.contains(&ids[bad]), "the leader forgot the failure: {text}");
+    let (is_success, text) = apply("ads", "--wait");
+    assert!(!is_success && text.contains("volumes/roles/ads"), "{text}");
+    for agent in 0..2 {
+        assert_eq!(dev.slave(agent).await["reserved_resources"]["ads"], Value::Null);
+    }
+
+    assert!(run(&format!("agent deactivate {}", ids[bad])).0);
+    let (_, text) = run("doctor -o json");
+    assert!(text.contains("agent_deactivated") && text.contains("agent reactivate"), "{text}");
+}

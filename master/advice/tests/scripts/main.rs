@@ -6,9 +6,11 @@
 //! - `members.rs`: the steps after the loss of a member, and the way back from a replacement
 //! - `reasons.rs`: the steps in the status of a service
 //! - `absences.rs`: the kinds of absences
+//! - `disks.rs`: read-only disks, deactivated agents, and the reports that jobs carry
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod absences;
+mod disks;
 #[path = "../../../state/tests/scripts/golden.rs"]
 mod golden;
 mod leader;

@@ -94,7 +94,7 @@ impl Planner<'_> {
 
     /// Returns the best agent that can take a move. A reservation joins its other parts first. Then
     /// come the risk of the disks, the other replicas, the port numbers, the fit of MOUNT disks and
-    /// the unreserved disk. Agents in `avoided` are the last resort, and `only` excludes all others.
+    /// the unreserved disk. Agents in `avoided` come last, and `only` excludes all others.
     ///
     /// # Errors
     /// Returns the rejection for the closest agent.

@@ -156,7 +156,8 @@ impl MoveCommand {
             } else {
                 matches!(self, Self::Drain(_, DrainAction::Start(it)) if it.moves_reservations())
             };
-        if matches!(self, Self::Start(it) | Self::Drain(_, DrainAction::Move(it)) if !it.target_disks.is_empty())
+        if let Self::Start(request) | Self::Drain(_, DrainAction::Move(request)) = self
+            && !request.target_disks.is_empty()
         {
             level::REAL_DISKS
         } else if matches!(self, Self::Drain(_, DrainAction::Start(it)) if it.target.is_some()) {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::resource::value::Value;
 use resources::types::id::{AgentId, OperationId, Principal};
 use resources::types::role::Role;
 use serde::Serialize;
@@ -249,7 +250,7 @@ fn rank(state: &State, item: &Item, home: Option<&Home>, strategy: Strategy) -> 
     let depth = item.stack.as_ref().map_or(1, |it| it.len());
     let size = strategy.takes_largest_first.then(|| {
         let disk = item.disk_sizes().fold(0, |sum: i64, it| sum.saturating_add(it.milli()));
-        Reverse((disk, item.amounts.values().next().map(|it| it.quantity())))
+        Reverse((disk, item.amounts.values().next().map(Value::quantity)))
     });
     (Reverse(depth), grows, home.is_none().then_some((choice, size)), is_later)
 }

@@ -63,12 +63,14 @@ pub(crate) struct World {
     /// Whether every pass is the first of a new leader, which starts from a snapshot.
     pub(crate) fails_over: bool,
     pub(crate) has_offers: bool,
+    /// The connected agents that are not offered.
+    pub(crate) unoffered: BTreeSet<AgentId>,
     /// The instances whose readiness check fails.
     pub(crate) unready: Vec<&'static str>,
     /// The starts and stops of each pass that had any.
     pub(crate) events: Vec<String>,
     pub(crate) fails_resizes: bool,
-    /// The agents on which every CREATE fails.
+    /// The agents on which every CREATE and every launch fails, as on a full disk.
     pub(crate) fails_creates: BTreeSet<AgentId>,
     /// What the leader knows about the disks of agents.
     pub(crate) disks: BTreeMap<AgentId, Disks>,
@@ -124,6 +126,7 @@ impl World {
             fails_over,
             wall: None,
             has_offers: true,
+            unoffered: BTreeSet::new(),
             unready: Vec::new(),
             events: Vec::new(),
             fails_resizes: false,
@@ -195,8 +198,8 @@ impl World {
         let Some(service) = self.state.service("db") else { return Plan::default() };
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
         let mut offers = Vec::new();
-        for agent in self.state.agents().filter(|agent| self.has_offers && is_connected(&agent.id))
-        {
+        let is_offered = |id| self.has_offers && is_connected(id) && !self.unoffered.contains(id);
+        for agent in self.state.agents().filter(|agent| is_offered(&agent.id)) {
             let mut free = agent.total.clone();
             free.subtract_all(&agent.used);
             free.subtract_all(&agent.withheld_unused());
@@ -254,14 +257,12 @@ impl World {
             if self.disconnected.contains(&agent.id) {
                 continue;
             }
-            let failed = state.operations().filter(|it| {
-                let is_pending = it.agent_id == agent.id && it.seq > agent.confirmed_seq;
+            let failed = agent.pending.values().filter(|it| {
                 let is_resize =
                     matches!(it.operation, Operation::Grow { .. } | Operation::Shrink { .. });
-                let is_create = matches!(it.operation, Operation::Create { .. });
-                is_pending
-                    && (self.fails_resizes && is_resize
-                        || is_create && self.fails_creates.contains(&agent.id))
+                let is_new =
+                    matches!(it.operation, Operation::Create { .. } | Operation::Launch(_));
+                self.fails_resizes && is_resize || is_new && self.fails_creates.contains(&agent.id)
             });
             let exceptions = failed.map(|it| (it.seq, "no space left".to_owned())).collect();
             let (agent_id, upto) = (agent.id.clone(), agent.last_issued());

@@ -79,7 +79,8 @@ impl Outcome {
             for (role, id) in record.operation.converted().iter().filter_map(volume_name) {
                 let (agent_id, reason) = (&record.agent_id, record.failure());
                 let text = format!(
-                    "volume {role}/{id} was placed again, because agent {agent_id} failed to create it: {reason}"
+                    "volume {role}/{id} was placed again, because agent {agent_id} failed to \
+                     create it: {reason}"
                 );
                 self.failures.insert((role.to_string(), id.to_string()), text);
             }

@@ -65,7 +65,7 @@ fn disks_of(
 /// Returns the key of the next plan. A repeat of the call derives the same one.
 fn next_key(key: &IdempotencyKey) -> IdempotencyKey {
     let digest = Sha256::digest(key.as_str());
-    let number = digest.iter().take(16).fold(0, |sum: u128, byte| sum << 8 | u128::from(*byte));
+    let number = digest.iter().take(16).fold(0, |sum: u128, byte| (sum << 8) | u128::from(*byte));
     IdempotencyKey::parse(format!("retry-{number:032x}")).expect("it is short and printable")
 }
 
