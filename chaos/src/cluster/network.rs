@@ -185,7 +185,7 @@ impl Network {
     }
 }
 
-/// Returns the nftables rules that drop the packets to the port of `address` that match `condition`.
+/// Returns nftables rules that drop packets to the port of `address` if they match `condition`.
 fn drop_rule(address: &str, condition: &str) -> anyhow::Result<String> {
     let port = address.rsplit(':').next().context("an address without a port")?;
     Ok(format!("{FILTER}; add rule inet drill arrives tcp dport {port} {condition} drop"))

@@ -71,7 +71,8 @@ pub async fn run(options: Options) -> anyhow::Result<Summary> {
     let gap = steps.iter().map(|step| step.gap_ms).max();
     let gap = gap.map(|worst| format!("longest time without an acknowledged call: {worst} ms\n"));
     let totals = format!(
-        "{}{} steps, {acknowledged} acknowledged, {unknown} unknown, {checked} checked, {} (seed {})",
+        "{}{} steps, {acknowledged} acknowledged, {unknown} unknown, {checked} checked, {} \
+         (seed {})",
         gap.unwrap_or_default(),
         steps.len(),
         report::count(violations.len(), "violation"),

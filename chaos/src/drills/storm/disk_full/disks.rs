@@ -44,20 +44,19 @@ impl Disks {
     }
 
     pub(super) async fn set_up(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
-        for index in 0..fixture.cluster.layout().masters.len() {
-            let member = Member::Master(index);
+        // All stop together, so that an aborted drill leaves directories from the same moment.
+        let masters: Vec<Member> =
+            (0..fixture.workload.masters.len()).map(Member::Master).collect();
+        fixture.cluster.terminate(&masters, &[Signal::KILL]).await?;
+        for (index, member) in masters.into_iter().enumerate() {
             let dir = PathBuf::from(&fixture.cluster.layout().masters[index].work_dir);
-            fixture.cluster.signal(member, Signal::KILL)?;
-            fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
             let kilobytes = 2 * size(&dir)? / 1024 + MASTER_KILOBYTES;
             let namespace = Namespace::with_small_disk(&dir, kilobytes)?;
             disk::copy(&dir, &namespace.path(&dir))?;
             fixture.wrappers.insert(member, namespace.wrapper());
             self.processes.push((member, namespace, dir));
-            fixture.start(member)?;
-            // Restart one master at a time, to keep a quorum.
-            fixture.all_masters_agree().await?;
         }
+        start_all(fixture).await?;
         self.agent = add_agent(fixture)?;
         let member = Member::Agent(self.agent);
         let (agent, dir) = (self.agent, fixture.work_dir(self.agent));
@@ -116,9 +115,9 @@ impl Disks {
 
     /// Copies the masters' directories back and removes the temporary agent.
     pub(super) async fn tear_down(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
+        let members: Vec<Member> = self.processes.iter().map(|(member, ..)| *member).collect();
+        fixture.cluster.terminate(&members, &[Signal::KILL]).await?;
         for (member, namespace, dir) in self.processes.drain(..) {
-            fixture.cluster.signal(member, Signal::KILL)?;
-            fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
             fixture.wrappers.remove(&member);
             match member {
                 Member::Master(_) => {
@@ -127,8 +126,6 @@ impl Disks {
                     disk::copy(&namespace.path(&dir), &back)?;
                     disk::remove(&dir)?;
                     fs::rename(&back, &dir)?;
-                    fixture.start(member)?;
-                    fixture.all_masters_agree().await?;
                 }
                 Member::Agent(agent) => {
                     fixture.work_dir_overrides.remove(&agent);
@@ -137,8 +134,18 @@ impl Disks {
                 }
             }
         }
-        Ok(())
+        start_all(fixture).await
     }
+}
+
+/// Starts the masters, and waits until they have their agents.
+async fn start_all(fixture: &mut Fixture) -> anyhow::Result<()> {
+    fixture.start_dead()?;
+    for agent in 0..fixture.cluster.layout().agents.len() {
+        let what = "the agents are registered";
+        fixture.wait_for_agent(agent, what, DEADLINE, |it| it["connected"] == true).await?;
+    }
+    fixture.all_masters_agree().await
 }
 
 /// Adds a temporary agent with the flags of the first one.

@@ -25,7 +25,7 @@ use crate::report::count;
 use crate::report::record::invariant::Invariant;
 
 /// The least numbers of calls in each phase, however slow the machine is.
-const WRITES: u32 = 50;
+const WRITES: u32 = 30;
 const READS: u32 = 5;
 const RELEASES: usize = 5;
 

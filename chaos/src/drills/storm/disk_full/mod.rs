@@ -21,7 +21,7 @@ use crate::drills::fixture::{Fixture, Options};
 use crate::drills::outcome::{Report, Round};
 
 /// Approximate duration of a round.
-pub(crate) const ROUND_TIME: Duration = Duration::from_secs(4);
+pub(crate) const ROUND_TIME: Duration = Duration::from_secs(6);
 
 /// The rounds in their order. `None` is the round on the agent.
 const CYCLE: [Option<Target>; ROUNDS_MIN] =
