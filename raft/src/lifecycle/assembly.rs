@@ -235,6 +235,7 @@ impl<M: Machine> Node<M> {
         let scrubber = parts.scrubber(&config, environment);
         let Parts { trials, raft, log, snapshots, state, handshake, members, .. } = parts;
         let Parts { digests, disk_reserve, download, audit_log, dialer, .. } = parts;
+        let disk_checks = disk_reserve.clone().watch(environment.executor.clone());
         let membership_lock = shared.membership_lock.clone();
         let finisher = JointConfigFinisher { raft: raft.clone(), membership_lock };
         let supervisor = Supervisor { closing: closing.clone(), fatal: environment.fatal.clone() };
@@ -251,10 +252,7 @@ impl<M: Machine> Node<M> {
             supervisor.spawn_endless("quorum loss", quorum_loss.run()),
             supervisor.spawn_endless("election timer", failover.clone().watch_silence()),
             supervisor.spawn_endless("failover", failover.run()),
-            supervisor.spawn_endless(
-                "disk reserve",
-                disk_reserve.clone().watch(environment.executor.clone()),
-            ),
+            supervisor.spawn_endless("disk reserve", disk_checks),
             supervisor.spawn_endless("audit log", audit_log.clone().run()),
             supervisor.spawn_endless("divergence check", checker.run()),
             supervisor.spawn_endless("repair", repair.run()),

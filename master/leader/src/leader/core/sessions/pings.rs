@@ -174,7 +174,7 @@ pub(super) mod tests {
     fn a_session_in_doubt_has_one_ping_outstanding() {
         let mut sessions =
             Sessions::new(Pings { interval: Duration::from_secs(15), missed_max: 5 });
-        let agent = &AgentId::parse("S1".to_owned()).unwrap();
+        let agent = &AgentId::parse("S1").unwrap();
         assert!(sessions.ping_now(agent).is_none() && !sessions.awaits_pong(agent));
         live(&mut sessions, 1, at(0));
         for _ in 0..2 {
