@@ -60,7 +60,9 @@ pub(super) struct Rule {
     now: Duration,
     last: Sample,
     timers: PerStage<Timer>,
-    leader_seen_at: Duration,
+    /// The time without a leader since one last committed. A leader that sends but does not
+    /// receive keeps returning, and must not restart the wait of a degraded node.
+    leaderless: Duration,
     resignations: Vec<(Duration, Stage)>,
 }
 
@@ -73,8 +75,10 @@ impl Rule {
         let elapsed = sample.elapsed.min(ELAPSED_MAX);
         self.now += elapsed;
         let now = self.now;
-        if sample.has_leader {
-            self.leader_seen_at = now;
+        if !sample.has_leader {
+            self.leaderless += elapsed;
+        } else if sample.applied != self.last.applied {
+            self.leaderless = Duration::ZERO;
         }
         self.resignations.retain(|(at, _)| now - *at < RESIGNATION_MEMORY);
         let is_same_entry = std::mem::replace(&mut self.last, *sample).applied == sample.applied;
@@ -162,7 +166,7 @@ impl Rule {
     /// Returns whether the others still have time for an election, with `extra` for a slow one.
     /// A degraded node must campaign in the end, because it may have the only log that can win.
     pub(super) fn is_deferring(&self, extra: Duration) -> bool {
-        self.is_degraded() && self.now - self.leader_seen_at < self.wait_limit * 4 / 3 + extra
+        self.is_degraded() && self.leaderless < self.wait_limit * 4 / 3 + extra
     }
 }
 
@@ -277,8 +281,20 @@ mod tests {
         for (ticks, has_leader, expected) in
             [(19, false, true), (1, false, false), (1, true, true), (300, true, false)]
         {
-            (0..ticks).for_each(|_| rule.observe(&Sample { has_leader, ..waiting(&[]) }));
+            let sample = Sample { has_leader, applied: has_leader.into(), ..waiting(&[]) };
+            (0..ticks).for_each(|_| rule.observe(&sample));
             assert_eq!(rule.is_deferring(Duration::ZERO), expected);
         }
+    }
+
+    #[test]
+    fn only_a_leader_that_commits_restarts_the_deferral() {
+        let mut rule = rule();
+        rule.record_resignation(Stage::Log);
+        let sample = |has_leader, applied| Sample { has_leader, applied, ..waiting(&[]) };
+        (0..50).for_each(|tick| rule.observe(&sample(tick % 2 == 0, 0)));
+        assert!(!rule.is_deferring(Duration::ZERO));
+        rule.observe(&sample(true, 1));
+        assert!(rule.is_deferring(Duration::ZERO));
     }
 }

@@ -80,9 +80,7 @@ impl<M: Machine> Failover<M> {
     }
 
     fn is_eligible(&self) -> bool {
-        self.backoff.allows_campaign()
-            && !self.disk_reserve.is_full()
-            && self.digests.divergence().is_none()
+        self.backoff.allows_campaign() && self.digests.divergence().is_none()
     }
 
     /// Returns the time from which the silence after `contact` suggests a failure.
@@ -119,6 +117,7 @@ impl<M: Machine> Failover<M> {
         let may_campaign = || {
             self.is_silent_since(contact)
                 && self.is_eligible()
+                && !self.disk_reserve.is_full()
                 && self.early_role.lock().0 != Some((contact.at, Role::Voter))
         };
         while may_campaign() {
@@ -194,7 +193,10 @@ impl<M: Machine> Failover<M> {
         if !self.is_silent_since(contact) {
             return;
         }
-        sleep_until(contact.at + self.timeout).await;
+        // With a full disk, this node goes after the others. It cannot leave the election to
+        // openraft's timer, which may outlast the silence of a leader without a quorum.
+        let delay = if self.disk_reserve.is_full() { self.timeout / 3 } else { Duration::ZERO };
+        sleep_until(contact.at + self.timeout + delay).await;
         let jitter = u32::from(runtime::random().to_le_bytes()[0]);
         sleep(self.timeout / 3 * jitter / 256).await;
         if self.is_eligible()
