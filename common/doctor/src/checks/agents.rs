@@ -114,10 +114,15 @@ fn read_only_disks(found: &Diagnostics) -> Option<Finding> {
 }
 
 fn deactivated(found: &Diagnostics) -> Option<Finding> {
-    let all = &found.deactivated_agents;
+    // The finding about an instance on the agent has the same advice, and more weight.
+    let advised = || found.remedies.iter().flatten().flat_map(|it| it.steps.iter());
+    let is_advised = |id: &String| {
+        advised().any(|it| matches!(&it.action, Action::ReactivateAgent { agent } if agent == id))
+    };
+    let all = Vec::from_iter(found.deactivated_agents.iter().filter(|it| !is_advised(&it.subject)));
     let names = listed(all.iter().map(|it| format!("{} ({})", short(&it.subject), it.detail)))?;
     let message = format!("agents that are deactivated, and get no new tasks or volumes: {names}");
-    let steps = merged(all.iter().take(NAMED_MAX))?;
+    let steps = merged(all.into_iter().take(NAMED_MAX))?;
     Some(Finding::new(Severity::Note, Kind::AgentDeactivated, Subject::Agents, message, steps))
 }
 
