@@ -22,7 +22,8 @@ const TIMEOUT: Duration = Duration::from_millis(600);
 const ATTEMPTS: u32 = 4;
 
 /// The outcomes of this master's probes. A firewall may keep the masters from each other's public
-/// ports while clients get through, so a failure alone proves nothing.
+/// ports while clients get through, so a failure counts only once some master's port has
+/// been reached. It need not be the leader's, which may have closed before this master started.
 #[derive(Default)]
 struct History {
     reached: BTreeSet<String>,
@@ -42,7 +43,7 @@ impl History {
         } else if self.failed_terms.len() <= TERMS_MAX {
             self.failed_terms.insert(term);
         }
-        self.reached.contains(address) && (1..=TERMS_MAX).contains(&self.failed_terms.len())
+        !self.reached.is_empty() && (1..=TERMS_MAX).contains(&self.failed_terms.len())
     }
 }
 
@@ -65,7 +66,7 @@ async fn probe_leader(node: &Node<Replica>, network: &dyn Network, history: &Mut
     }
 }
 
-/// Reaches each peer's port once, so that one that is blocked later counts when that peer leads.
+/// Reaches each peer's port once, which shows that no firewall is between all masters.
 async fn survey(node: &Node<Replica>, network: &dyn Network, history: &Mutex<History>) {
     loop {
         for address in node.status().peers.into_iter().filter_map(|peer| peer.advertise) {
@@ -93,11 +94,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_port_that_has_worked_is_reported_and_not_for_every_leader() {
+    fn a_port_is_reported_once_any_has_worked_and_not_for_every_leader() {
         let mut history = History::default();
         for (term, address, is_open, expected) in [
             (1, "a", false, false),
             (1, "a", true, false),
+            (2, "b", false, true),
             (2, "b", true, false),
             (2, "b", false, true),
             (3, "a", false, true),
