@@ -41,19 +41,25 @@ pub(crate) fn best_successor<M: Machine>(
 ///
 /// A full follower skips only the early elections, so that the others try first. It must still
 /// campaign, because they may be full too, or lack some of its entries.
+///
+/// A transfer gives the successor `timeout` to store the rest of the log. If syncs are too slow for
+/// that, it must have the whole log already. Otherwise each full leader would step down in vain.
 pub(crate) fn has_successor_with_space<M: Machine>(
     raft: &Raft<M>,
     handshake: &Handshake,
     timeout: Duration,
+    sync_time: Duration,
 ) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let Some(last_acks) = &metrics.heartbeat else { return false };
+    let matched = |id| Some(metrics.replication.as_ref()?.get(&id)?.as_ref()?.index);
     metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).any(|id| {
         let at = last_acks.get(&id).copied().flatten();
         at.is_some_and(|at| at.elapsed() < timeout)
             && !handshake.is_full(id)
             && !handshake.is_degraded(id)
+            && (sync_time * 3 < timeout || matched(id) == metrics.last_log_index)
     })
 }
 

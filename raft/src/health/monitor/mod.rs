@@ -104,8 +104,9 @@ impl<M: Machine> Monitor<M> {
         if state.quarantine().is_active() {
             return Some(Reason::Diverged);
         }
-        (self.disk_reserve.is_full() && has_successor_with_space(raft, handshake, self.timeout))
-            .then_some(Reason::DiskFull)
+        (self.disk_reserve.is_full()
+            && has_successor_with_space(raft, handshake, self.timeout, self.backoff.sync_time()))
+        .then_some(Reason::DiskFull)
     }
 
     fn publish(&self, rule: &Rule) {
