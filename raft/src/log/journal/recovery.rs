@@ -28,10 +28,11 @@ pub(super) fn tail(
     let (mut found, mut records) = (Vec::new(), Vec::new());
     for (slot, image) in segments.iter().enumerate() {
         for frame in frame::frames(image, checkpoint.journal) {
-            // The database stores a generation before any frame uses it.
+            // The database stores a generation before any frame uses it. After a crash, redb
+            // takes a damaged commit for an unfinished one, and returns to the one before.
             if frame.generation > newest {
-                let reason = "it is newer than the log database, which is an old copy".to_owned();
-                return Err(Damage { slot, reason, intact: None });
+                let reason = "it is newer than raft-log.redb, which is damaged or an old copy";
+                return Err(Damage { slot, reason: reason.to_owned(), intact: None });
             }
             // Segments are reused without being cleared. Older frames are already in the database.
             if frame.generation == checkpoint.generations[slot] {
@@ -250,6 +251,6 @@ mod tests {
     fn journal_newer_than_the_database_is_rejected() {
         let (one, two) = (Slot::groups(5, 9..=9), Slot::groups(4, 5..=8));
         let damage = read(&one.image, &two.image, &checkpoint_at(2, [3, 2])).unwrap_err();
-        assert!(damage.reason.contains("newer than the log"), "{damage:?}");
+        assert!(damage.reason.contains("newer than raft-log.redb"), "{damage:?}");
     }
 }
