@@ -197,6 +197,8 @@ pub(crate) struct VolumeDirs {
 
 struct VolumeDirsState {
     random: StdRng,
+    /// For the reports of the disk, so that their number does not change which steps fail.
+    reports: StdRng,
     /// The existing directories, by volume name.
     dirs: BTreeMap<String, VolumeDir>,
     created_count: u64,
@@ -225,6 +227,7 @@ impl VolumeDirs {
         let random = StdRng::seed_from_u64(seed);
         let state = Mutex::new(VolumeDirsState {
             random,
+            reports: StdRng::seed_from_u64(!seed),
             dirs: BTreeMap::new(),
             created_count: 0,
             is_failing: false,
@@ -280,7 +283,7 @@ impl Directories for VolumeDirs {
     /// The values are random, and so mostly wrong. They may change only the order of candidates.
     fn condition(&self) -> Option<HostCondition> {
         let mut state = self.is_low_on_disk.then(|| self.state.lock())?;
-        let random = &mut state.random;
+        let random = &mut state.reports;
         let disk = DiskCondition {
             path: "agent".to_owned(),
             used_percent: *[None, Some(0), Some(98), Some(100)].choose(random)?,

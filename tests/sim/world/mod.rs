@@ -109,28 +109,7 @@ impl World {
         let (running, observations) =
             (Arc::<Mutex<Masters>>::default(), Arc::<Mutex<Observations>>::default());
         let (refused_addresses, size) = (RefusedAddresses::default(), profile.size);
-        let mut masters = BTreeMap::new();
-        for id in 1..=size.masters + 1 {
-            let machine = master::Machine {
-                id,
-                disk: master::disk(&profile).with_latency(random.random()),
-                limits: master::limits(&profile, seed),
-                is_degraded: profile.is_degraded,
-                threads: Arc::new(DelayedThreadPool::new(random.random())),
-                faults: Arc::default(),
-                ack_gate: Arc::default(),
-                fatal: Recorder::default(),
-                skew: Arc::default(),
-                refused_addresses: refused_addresses.clone(),
-                masters: running.clone(),
-                is_enabled: Arc::new((id <= size.masters).into()),
-                has_losses: seed >= FIRST_LOSS_SEED,
-                spans_elections: seed >= FIRST_ABSENCE_SEED && !seed.is_multiple_of(4),
-                has_rivals: profile.rivals.is_some(),
-            };
-            masters.insert(id, machine.clone());
-            sim.host(master::name(id), move || machine.clone().run(size.masters));
-        }
+        let masters = masters(&mut sim, &mut random, seed, &profile, &refused_addresses, &running);
         observations.lock().services.has_restarts =
             seed < FIRST_SEED || (FIRST_CRASH_SEED..FIRST_LOSS_SEED).contains(&seed);
         let agents = agents(&mut sim, &mut random, &profile, &refused_addresses, &observations);
@@ -444,6 +423,41 @@ fn clients(
     sim.client(operator::MACHINE, async { all.await.map(drop) });
     let probe_context = shared.clone();
     sim.host(leadership_probe::MACHINE, move || leadership_probe::run(probe_context.clone()));
+}
+
+/// Adds the master hosts, and the spare one.
+fn masters(
+    sim: &mut Sim<'static>,
+    random: &mut StdRng,
+    seed: u64,
+    profile: &FaultProfile,
+    refused_addresses: &RefusedAddresses,
+    running: &Arc<Mutex<Masters>>,
+) -> BTreeMap<u64, master::Machine> {
+    let size = profile.size;
+    let mut masters = BTreeMap::new();
+    for id in 1..=size.masters + 1 {
+        let machine = master::Machine {
+            id,
+            disk: master::disk(profile).with_latency(random.random()),
+            limits: master::limits(profile, seed),
+            is_degraded: profile.is_degraded,
+            threads: Arc::new(DelayedThreadPool::new(random.random())),
+            faults: Arc::default(),
+            ack_gate: Arc::default(),
+            fatal: Recorder::default(),
+            skew: Arc::default(),
+            refused_addresses: refused_addresses.clone(),
+            masters: running.clone(),
+            is_enabled: Arc::new((id <= size.masters).into()),
+            has_losses: seed >= FIRST_LOSS_SEED,
+            spans_elections: seed >= FIRST_ABSENCE_SEED && !seed.is_multiple_of(4),
+            has_rivals: profile.rivals.is_some(),
+        };
+        masters.insert(id, machine.clone());
+        sim.host(master::name(id), move || machine.clone().run(size.masters));
+    }
+    masters
 }
 
 /// Adds the agent hosts.

@@ -47,7 +47,7 @@ struct State {
 pub enum ClosedPort {
     /// The caller gets an error at once.
     Refuses,
-    /// The caller waits. This needs the simulated network, in which no kernel accepts for a process.
+    /// The caller waits. This needs the simulated network, where only a process accepts.
     Drops,
 }
 
