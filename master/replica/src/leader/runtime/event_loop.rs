@@ -188,7 +188,7 @@ impl Leader {
     async fn run(mut self) {
         let mut ticks = ticks();
         loop {
-            let mut events = Vec::new();
+            let (mut events, mut ticked_at) = (Vec::new(), None);
             // Every arm is cancel-safe: receivers, join sets and intervals lose nothing.
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
@@ -211,7 +211,10 @@ impl Leader {
                     self.receive(message, &mut events);
                 }
                 Some(message) = self.agents_inbox.recv() => self.receive(message, &mut events),
-                _ = ticks.tick() => self.on_tick(&mut events),
+                _ = ticks.tick() => {
+                    ticked_at = Some(Instant::now());
+                    self.on_tick(&mut events);
+                }
                 () = sleep_until(self.outboxes.flush_time()) => {}
                 () = self.pulse.wanted() => {}
                 // A new leader rebuilds the next slice of its allocator as soon as it is idle.
@@ -219,6 +222,9 @@ impl Leader {
             }
             self.collect_events(&mut events).await;
             self.step(events).await;
+            if let Some(known) = ticked_at {
+                self.waiters.time_out(known, self.node.status().commit_p99.unwrap_or_default());
+            }
         }
         self.shut_down().await;
     }
@@ -261,7 +267,7 @@ impl Leader {
     fn on_tick(&mut self, events: &mut Vec<Event>) {
         let status = self.node.status();
         self.check_quorum(status.last_quorum_ack);
-        events.extend(self.waiters.sweep(status.commit_p99.unwrap_or_default()));
+        events.extend(self.waiters.drop_cancelled());
         self.core.counts.queues = QueueLengths {
             calls: self.backlog.len() + self.inbox.len(),
             agent_messages: self.agents_inbox.len(),

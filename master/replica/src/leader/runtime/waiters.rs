@@ -35,8 +35,7 @@ pub(crate) struct Waiters {
 struct SchedulerCaller {
     reply: SchedulerReply,
     _slot: Slot,
-    since: Instant,
-    is_proposed: bool,
+    proposed_at: Option<Instant>,
     /// Set once an ACCEPT is proposed.
     operation_id: Option<OperationId>,
 }
@@ -62,8 +61,7 @@ impl SchedulerReply {
 struct Caller {
     reply: oneshot::Sender<Answer>,
     _slot: Slot,
-    since: Instant,
-    is_proposed: bool,
+    proposed_at: Option<Instant>,
     /// Set once an operation or a transaction is proposed.
     operation_id: Option<OperationId>,
 }
@@ -71,13 +69,7 @@ struct Caller {
 impl Waiters {
     pub(crate) fn add_call(&mut self, reply: oneshot::Sender<Answer>, slot: Slot) -> CallId {
         let call_id = CallId(self.next_id());
-        let caller = Caller {
-            reply,
-            _slot: slot,
-            since: Instant::now(),
-            is_proposed: false,
-            operation_id: None,
-        };
+        let caller = Caller { reply, _slot: slot, proposed_at: None, operation_id: None };
         self.calls.insert(call_id, caller);
         call_id
     }
@@ -94,9 +86,7 @@ impl Waiters {
 
     pub(crate) fn add_scheduler_call(&mut self, reply: SchedulerReply, slot: Slot) -> RequestId {
         let request_id = RequestId(self.next_id());
-        let since = Instant::now();
-        let caller =
-            SchedulerCaller { reply, _slot: slot, since, is_proposed: false, operation_id: None };
+        let caller = SchedulerCaller { reply, _slot: slot, proposed_at: None, operation_id: None };
         self.scheduler_calls.insert(request_id, caller);
         request_id
     }
@@ -120,13 +110,13 @@ impl Waiters {
             | Origin::Suppress(request_id, _)
             | Origin::Accept(request_id) => {
                 if let Some(asker) = self.scheduler_calls.get_mut(request_id) {
-                    asker.is_proposed = true;
+                    asker.proposed_at.get_or_insert_with(Instant::now);
                     asker.operation_id = operation_id;
                 }
             }
             Origin::Call(call_id) => {
                 if let Some(caller) = self.calls.get_mut(call_id) {
-                    caller.is_proposed = true;
+                    caller.proposed_at.get_or_insert_with(Instant::now);
                     caller.operation_id = operation_id;
                 }
             }
@@ -174,23 +164,23 @@ impl Waiters {
         }
     }
 
-    /// Times out calls that waited too long for a quorum, and drops cancelled waits.
-    pub(crate) fn sweep(&mut self, sync: Duration) -> Vec<Event> {
+    /// Fails the calls that had waited too long for a quorum at the time `known`, up to which the
+    /// loop has handled all applied entries. A slow loop thus fails no call that has committed.
+    pub(crate) fn time_out(&mut self, known: Instant, sync: Duration) {
         // A call waits for up to two batches before its own, so slow disks would fail every call.
         let timeout = (sync * 4).clamp(CALL_TIMEOUT, CALL_TIMEOUT * 2);
-        let is_late = |caller: &Caller| caller.is_proposed && caller.since.elapsed() > timeout;
-        let late: Vec<CallId> =
-            self.calls.iter().filter(|(_, caller)| is_late(caller)).map(|(id, _)| *id).collect();
-        for call_id in late {
-            if let Some(caller) = self.calls.remove(&call_id) {
-                caller.fail();
-            }
-        }
         let is_late =
-            |asker: &SchedulerCaller| asker.is_proposed && asker.since.elapsed() > timeout;
-        for (_, asker) in self.scheduler_calls.extract_if(.., |_, asker| is_late(asker)) {
-            asker.fail();
+            |proposed_at: Option<Instant>| proposed_at.is_some_and(|at| at + timeout < known);
+        for (_, caller) in self.calls.extract_if(.., |_, it| is_late(it.proposed_at)) {
+            caller.fail();
         }
+        for (_, caller) in self.scheduler_calls.extract_if(.., |_, it| is_late(it.proposed_at)) {
+            caller.fail();
+        }
+    }
+
+    /// Drops the waits whose callers have left.
+    pub(crate) fn drop_cancelled(&mut self) -> Vec<Event> {
         let cancelled: Vec<WaiterId> =
             self.waiters.iter().filter(|(_, (_, r))| r.is_closed()).map(|(id, _)| *id).collect();
         let ended = cancelled.into_iter().filter_map(|waiter_id| {
@@ -212,7 +202,7 @@ impl Waiters {
 
 impl Caller {
     fn fail(self) {
-        let failure = if self.is_proposed {
+        let failure = if self.proposed_at.is_some() {
             ProposeFailure::Unknown { operation_id: self.operation_id }
         } else {
             ProposeFailure::NoLeader
@@ -229,5 +219,31 @@ impl SchedulerCaller {
             None => ProposeFailure::NoLeader,
         };
         self.reply.send(Err(SchedulerError::Propose(failure)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_delays_of_the_loop_do_not_count_towards_the_timeout() {
+        let (mut waiters, (reply, mut answer)) = (Waiters::default(), oneshot::channel());
+        let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        let call_id = waiters.add_call(reply, slot);
+        tokio::time::advance(CALL_TIMEOUT * 2).await;
+        waiters.proposed(&Origin::Call(call_id), None);
+        let known = Instant::now() + CALL_TIMEOUT;
+        tokio::time::advance(CALL_TIMEOUT * 2).await;
+        waiters.time_out(known, Duration::ZERO);
+        assert!(answer.try_recv().is_err(), "the call still waits");
+
+        waiters.time_out(Instant::now(), Duration::ZERO);
+        let unknown = ProposeFailure::Unknown { operation_id: None };
+        assert_eq!(answer.try_recv().unwrap(), Err(RequestError::Propose(unknown)));
     }
 }
