@@ -42,7 +42,7 @@ struct State {
     closed_ports: watch::Sender<BTreeMap<u16, ClosedPort>>,
 }
 
-/// What a firewall does with new connections to a port. Established ones go on.
+/// The way in which a firewall stops new connections to a port. Established ones go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClosedPort {
     /// The caller gets an error at once.

@@ -23,7 +23,7 @@ pub(super) enum Writes {
     MustFail,
 }
 
-/// What a healthy cluster with the default timeouts does in a case.
+/// The behaviour of a healthy cluster with the default timeouts in one case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Expected {
     pub(super) writes: Writes,

@@ -72,7 +72,7 @@ pub(crate) struct World {
     pub(crate) fails_resizes: bool,
     /// The agents on which every CREATE and every launch fails, as on a full disk.
     pub(crate) fails_creates: BTreeSet<AgentId>,
-    /// What the leader knows about the disks of agents.
+    /// The leader's reports on the disks of agents.
     pub(crate) disks: BTreeMap<AgentId, Disks>,
     /// Whether the disconnected agents have never had a session with the leader.
     pub(crate) is_new_leader: bool,
