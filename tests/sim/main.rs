@@ -131,10 +131,12 @@ fn healing() {
     seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_HEALING);
 }
 
-/// Runs a few seeds of the liveness mode, in which leaders give way for each kind of stall.
+/// Runs a few seeds of the liveness mode, in which leaders give way for each kind of stall, disks
+/// fill up, and files are damaged.
 #[test]
 fn liveness() {
-    let runs = seeds::run([1, 2, 11].map(|it| fault_profile::FIRST_DEGRADED_SEED + it), 1);
+    let seeds = [162, 406, 777, 905, 912].map(|it| fault_profile::FIRST_DEGRADED_SEED + it);
+    let runs = seeds::run(seeds, 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &world::degraded::REQUIRED);
 }

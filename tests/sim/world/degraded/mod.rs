@@ -31,12 +31,23 @@ use crate::clients::steady;
 use crate::nodes::master;
 
 /// The counters that the seeds of the test must reach.
-pub(crate) const REQUIRED: [&str; 5] = [
+pub(crate) const REQUIRED: [&str; 16] = [
     "slow disks on all masters",
     "gave way for disk",
     "gave way for apply",
     "gave way for event_loop",
     "gave way for large_packets",
+    "gave way for public_port",
+    "timed ways around a closed port",
+    "writes beside a full disk",
+    "507 of a full leader",
+    "507 of a leader with space",
+    "starts on a full disk",
+    "disks that refused writes",
+    "repairs of raft-log.redb",
+    "repairs of raft-snapshot.redb",
+    "starts refused for damage",
+    "spares that took part in a commit",
 ];
 /// A leader has settled once it has served for this long, which exceeds every limit of a stage.
 const SETTLED_AFTER: Duration = Duration::from_secs(6);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::seq::IndexedRandom as _;
 
-use super::SYNCS_MAX;
 use super::faults::DELAY_MAX_MS;
+use super::{REPORTS_SETTLE, SYNCS_MAX};
 use crate::checks::Violation;
 use crate::clients::probe;
 use crate::nodes::master;
@@ -31,6 +31,8 @@ impl World {
             return Ok(());
         }
         lost.iter().for_each(|id| self.stop_at_random(&master::name(*id), Duration::MAX));
+        // Until the leader misses them, it would accept a write that only a full disk can store.
+        self.run_for(REPORTS_SETTLE)?;
         let left = Vec::from_iter((1..=self.profile.size.masters).filter(|id| !lost.contains(id)));
         // A slow spare is still a spare.
         let limit = probe::DEADLINE + Duration::from_millis(DELAY_MAX_MS) * SYNCS_MAX;
