@@ -249,6 +249,11 @@ fn services() {
     let after_failover = service(&json!({"state": "deploying", "ready": 0}), &instance);
     check(after_failover, Warning, Kind::Unchecked, "db cannot be checked yet");
     check(service(&json!({}), &json!({"failures": 3})), Problem, Kind::CrashLoop, "db-0");
+    for (state, advice) in [("TASK_FAILED", "task logs t"), ("TASK_DROPPED", "on agent c-S0")] {
+        let exit = json!({"task_id": "t", "agent_id": "c-S0", "state": state, "message": "why"});
+        let instance = json!({"failures": 3, "last_exit": exit});
+        check(service(&json!({}), &instance), Problem, Kind::CrashLoop, advice);
+    }
     check(
         diagnostics(&json!({"undefined_services": ["db"]})),
         Problem,

@@ -169,7 +169,13 @@ fn crash_loop(service: &ServiceStatus, known: &[String]) -> Option<Finding> {
     let message =
         format!("service {} has instances that keep exiting: {names}{cause}", service.name);
     let task = exit.map_or(&first.name, |it| &it.task_id);
-    let advice = Action::TaskLogs { task: task.clone() }.step("read the output of the last run");
+    // A dropped task has never started, so it has no log.
+    let advice = match exit.filter(|it| it.state == "TASK_DROPPED") {
+        Some(it) => {
+            manual(format!("its task cannot start: remove the cause on agent {}", it.agent_id))
+        }
+        None => Action::TaskLogs { task: task.clone() }.step("read the output of the last run"),
+    };
     let subject = Subject::Service(service.name.clone());
     Some(Finding::new(Severity::Problem, Kind::CrashLoop, subject, message, advice))
 }

@@ -2,16 +2,19 @@
 //! operation with a framework-assigned id is not evicted until its final status is acknowledged, so
 //! ACCEPT limits the number of such operations.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use resources::operation::Operation;
+use resources::resource::Resource;
 use resources::task::{ExecutorName, Launch, StatusReason, TaskState};
 use resources::types::id::{AgentId, FrameworkId, OperationId, UpdateId};
 
 use super::{OperationRecord, OperationState};
 use crate::State;
-use crate::command::{Change, Effect, FeedbackState, Message, Notice, OperationStatus, Response};
+use crate::command::{
+    Change, Effect, FeedbackState, Message, Notice, OperationStatus, Response, level,
+};
 use crate::frameworks::Framework;
 use crate::frameworks::tasks::{Process, TaskName};
 
@@ -51,13 +54,31 @@ impl State {
     pub(crate) fn record_settled(&mut self, settled: Vec<Arc<OperationRecord>>) -> Vec<Effect> {
         let mut effects = Vec::with_capacity(settled.len() + 1);
         let mut changed: BTreeSet<AgentId> = BTreeSet::new();
+        let mut failed_creates = BTreeMap::new();
         for record in settled {
+            let key = |it: &Resource| {
+                (record.agent_id.clone(), it.reservation_role().cloned(), it.volume_id().cloned())
+            };
             if !changed.contains(&record.agent_id) {
                 changed.insert(record.agent_id.clone());
             }
             if let Operation::Launch(launch) = &record.operation {
-                effects.extend(self.launch_settled(&record, launch));
+                // The agent says only that a volume is missing. Its failed CREATE says why.
+                let is_reported = matches!(record.message, Some(Message::Verbatim(_)));
+                let mut volumes = launch.volumes().filter(|_| is_reported);
+                let cause = volumes.find_map(|it| failed_creates.get(&key(it)));
+                let mut explained = Arc::clone(&record);
+                if let Some(cause) = cause {
+                    Arc::make_mut(&mut explained).message = Some(Message::clone(cause));
+                }
+                effects.extend(self.launch_settled(&explained, launch));
                 continue;
+            }
+            if let Operation::Create { volumes } = &record.operation
+                && record.state == OperationState::Failed
+                && self.level >= level::REAL_DISKS
+            {
+                failed_creates.extend(volumes.iter().map(|it| (key(it), record.failure())));
             }
             let id = record.operation_id.clone();
             effects.push(Effect::Change(Change::OperationSettled(id.clone(), record.state)));

@@ -233,8 +233,11 @@ fn last_exit(exit: &InstanceExit, reason: &str, logs: &Logs) -> Vec<String> {
     }
     match logs.get(&exit.task_id) {
         Some(Ok(log)) => lines.extend(log.iter().map(|line| format!("| {line}"))),
-        Some(Err(failure)) => lines.push(format!("cannot read its log: {}", failure.text())),
-        None => {}
+        // A dropped task has never started, so it has no log.
+        Some(Err(failure)) if exit.state != "TASK_DROPPED" => {
+            lines.push(format!("cannot read its log: {}", failure.text()));
+        }
+        Some(Err(_)) | None => {}
     }
     lines
 }

@@ -264,7 +264,8 @@ impl World {
                     matches!(it.operation, Operation::Create { .. } | Operation::Launch(_));
                 self.fails_resizes && is_resize || is_new && self.fails_creates.contains(&agent.id)
             });
-            let exceptions = failed.map(|it| (it.seq, "no space left".to_owned())).collect();
+            let reason = |is_launch| if is_launch { "no such volume" } else { "no space left" };
+            let exceptions = failed.map(|it| (it.seq, reason(it.is_launch()).to_owned())).collect();
             let (agent_id, upto) = (agent.id.clone(), agent.last_issued());
             self.apply(CommandKind::Confirm { agent_id, upto, exceptions });
             for name in agent.tasks.keys() {
