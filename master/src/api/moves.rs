@@ -85,7 +85,9 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
         } else {
             planner.choose_target(&wanted, None, &[]).map_err(rejected)?
         };
-        planner.with_target(&wanted, target)
+        let placed = planner.with_target(&wanted, target);
+        planner.check_move_back(&placed).map_err(ApiError::bad_request)?;
+        placed
     };
     let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted.clone())));
     request.set_command(&kind);
@@ -373,13 +375,9 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
     status.reservation_id = subject.stack().map(|_| subject.name().to_owned());
     if job.is_running() && job.instance().is_none() {
         status.warnings = warnings(&view.state, &job.request);
-        if let Some(target) = view.state.agent_by_checkpoint(&job.target) {
-            let copies = job
-                .volumes
-                .iter()
-                .filter_map(|it| target.total.find_volume(it.reservation_role()?, it.volume_id()?));
-            status.warnings.extend(view.disk_warning(target, copies));
-        }
+    }
+    if let Some(target) = view.state.agent_by_checkpoint(&job.target).filter(|_| job.is_running()) {
+        status.warnings.extend(view.disk_warning(target, target.volumes_of_job(job.id).iter()));
     }
     status
 }

@@ -15,7 +15,7 @@ use crate::state::command::moves::{CopyOptions, MoveCommand, MoveRequest, MoveSu
 use crate::state::command::service::Disruption;
 use crate::state::jobs::drains::DrainJob;
 use crate::state::placement::choice::{Chooser, Miss, Unmet};
-use crate::state::placement::disks::Disks;
+use crate::state::placement::disks::{DiskFault, Disks, Risk};
 use crate::state::services::definition::Placement;
 use crate::state::services::holdings::owner;
 use crate::state::{Agent, CommandKind, Message, Rejection, State};
@@ -65,6 +65,29 @@ pub fn check_intact(source: &Agent, subject: &MoveSubject) -> Result<(), String>
 }
 
 impl Planner<'_> {
+    /// Checks that a move back would not give up an old copy only to fail on a read-only disk.
+    ///
+    /// # Errors
+    /// Names the copy.
+    pub fn check_move_back(self, wanted: &MoveRequest) -> Result<(), String> {
+        let Some(target) = self.state.agent(&wanted.target) else { return Ok(()) };
+        let disks = (self.disks)(target);
+        let is_read_only = |risk: Risk| risk.fault == Some(DiskFault::ReadOnly);
+        let mut lost = self.state.copies_lost_by_move(wanted).into_iter();
+        let copy = lost.find(|it| is_read_only(disks.risk(it, 0)));
+        let Some(id) = copy.and_then(|it| it.volume_id()) else { return Ok(()) };
+        // Without a fit, the move needs the room of the old copy.
+        let fit = self.state.fit_of_move(wanted, target, &disks);
+        if fit.is_some_and(|it| !is_read_only(it.1.risk)) {
+            return Ok(());
+        }
+        Err(format!(
+            "The move would destroy the old copy of volume '{id}' on agent {} and then fail, \
+             because its disk is read-only; remount the disk as writable, or choose another agent",
+            target.id
+        ))
+    }
+
     /// Checks that the release of an agent can run the instance that would move there.
     ///
     /// # Errors
