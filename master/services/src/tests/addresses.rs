@@ -15,7 +15,7 @@ fn cluster(ports: &[&str]) -> World {
     world
 }
 
-fn move_to(world: &World, target: u32) -> MoveRequest {
+pub(super) fn move_to(world: &World, target: u32) -> MoveRequest {
     let (subject, source) = world.state.locate_instance("db-0").unwrap();
     let request = json!({
         "subject": subject, "source": source, "target": agent(target), "secret": "",

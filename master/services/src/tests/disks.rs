@@ -7,6 +7,7 @@ use master_leader::jobs::targets::Planner;
 use master_leader::state::command::moves::{CopyOptions, MoveCommand};
 use master_leader::state::placement::disks::{DiskFault, DiskSpace, Disks, root_of};
 
+use super::addresses::move_to;
 use super::desired::Rig;
 use super::world::backups::{RECOVER, policy};
 use super::*;
@@ -163,7 +164,11 @@ fn a_failed_create_leaves_only_what_existed_before() {
             "reservations: [{{name: r, role: data, resources: {{cpus: 1}}, volumes: [{volumes}]}}]"
         )
     };
+    let unnamed =
+        |ids: &[&str]| reservation(ids).replace("name: r", "principal: p, labels: {k: v}");
     for (level, before, file, left, places) in [
+        (level::REAL_DISKS, None, unnamed(&["a", "b"]), "", "S1 S1"),
+        (level::REAL_DISKS, Some(unnamed(&[])), unnamed(&["a"]), "data/cpus:1", "S0"),
         (level::REAL_DISKS, None, volumes(&[8]), "", "S1"),
         (level::REAL_DISKS, None, reservation(&["a", "b"]), "", "S1 S1"),
         (level::REAL_DISKS, Some(reservation(&[])), reservation(&["a"]), "data/cpus:1", "S0"),
@@ -189,6 +194,61 @@ fn a_failed_create_leaves_only_what_existed_before() {
         rig.check(&file, "Created");
         assert_eq!(rig.world.places(), places, "{file}");
         assert_eq!(rig.world.reserved(0).is_empty(), before.is_none(), "{file}");
+    }
+}
+
+#[test]
+fn failed_creates_release_no_older_disk_of_their_reservation() {
+    let file = |volumes: &str| {
+        let item = "role: data, principal: p, labels: {k: v}, resources: {disk: 4MiB}";
+        format!("reservations: [{{{item}, volumes: [{volumes}]}}]")
+    };
+    let mut rig = rig(&["600"]);
+    rig.check(&file(""), "Created");
+    rig.world.obey();
+    rig.check(&file("{id: a, size: 8MiB}, {id: b, size: 8MiB}"), "Created");
+    rig.world.fails_creates.insert(agent(0));
+    rig.world.obey();
+    assert_eq!(rig.world.reserved(0), "data/disk:4");
+}
+
+#[test]
+fn an_instance_reports_the_failure_of_its_create() {
+    let reasons = [(level::REAL_DISKS, "no space left"), (level::REAL_DISKS - 1, "no such volume")];
+    for (level, expected) in reasons {
+        let mut world = cluster(level, &["600"]);
+        world.fails_creates.insert(agent(0));
+        world.deploy(&json!({"instances": 1}));
+        assert_eq!(world.each("last_exit")[0]["message"], expected);
+    }
+}
+
+#[test]
+fn a_move_back_keeps_an_old_copy_on_a_read_only_disk_unless_another_disk_fits() {
+    for (disks, fault, is_refused) in [
+        ("p600", DiskFault::ReadOnly, true),
+        ("p64", DiskFault::ReadOnly, true),
+        ("p600 p100", DiskFault::ReadOnly, false),
+        ("p600", DiskFault::Full, false),
+    ] {
+        let mut world = cluster(level::REAL_DISKS, &[disks]);
+        world.deploy(&json!({"instances": 1}));
+        let held = world.state.agent(&agent(0)).unwrap().total.volumes().next().unwrap().clone();
+        world.add_agent("", plain("cpus:4;mem:1024;ports:[100-199];disk:600"));
+        world.begin_move(1);
+        // The warning of a running move is about these copies.
+        let (job, target) = (world.state.moves().next().unwrap(), world.state.agent(&agent(1)));
+        assert_eq!(target.unwrap().volumes_of_job(job.id).len(), 1);
+        world.complete_move();
+        world.report(0, faulty(root_of(&held), fault));
+        let planner = Planner {
+            state: &world.state,
+            scheme: &|_| Some(Scheme::Http),
+            features: &|_| None,
+            disks: &|it| world.disks_of(it),
+        };
+        let checked = planner.check_move_back(&move_to(&world, 0));
+        assert_eq!(checked.is_err(), is_refused, "{disks} {fault:?}: {checked:?}");
     }
 }
 

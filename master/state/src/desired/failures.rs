@@ -1,7 +1,8 @@
 //! Releases what a file has reserved for a volume whose CREATE has failed. The reservation would
 //! otherwise tie the item to that agent, and the next plan could not choose another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -9,8 +10,6 @@ use resources::resource::stack::Stack;
 use resources::set::Resources;
 use resources::types::id::{AgentId, OperationId};
 
-use super::ItemKind;
-use super::catalog::labelled;
 use crate::command::{Change, CommandKind, Effect, level};
 use crate::frameworks::tasks::dedup_capacity_changes;
 use crate::values::{OperationState, TransactionId};
@@ -28,43 +27,74 @@ impl State {
         if !is_report || self.level < level::REAL_DISKS || self.may_be_outdated() {
             return;
         }
-        for ((agent_id, transaction_id), volumes) in self.failed_volumes(effects) {
-            let reserved = self.reserved_by(&transaction_id, &agent_id);
-            for volume in volumes {
-                let found = self.agent(&agent_id).zip(reserved.get(&volume.reservations));
-                let Some((agent, reserved)) = found else { continue };
-                let Some(resources) = leftover(agent, &volume, reserved) else { continue };
-                let id = format!("release-{}.{}", now.index.0, agent.next_seq.0);
-                let id =
-                    OperationId::parse(id).expect("letters, digits, dashes and dots are valid");
-                // An agent that takes no orders keeps the reservation, and a later plan finds it.
-                let release = Operation::Unreserve { resources };
-                if let Ok((_, ordered)) = self.operate(now, None, &agent_id, &id, &release) {
-                    effects.extend(ordered);
+        for ((agent_id, transaction_id), recent) in self.failed_in_files(effects) {
+            let mut reserved = self.reserved_by(&transaction_id, &agent_id);
+            for (operation_id, volume) in self.failed_volumes(&transaction_id, &agent_id) {
+                let Some(reserved) = reserved.get_mut(&volume.reservations) else { continue };
+                let agent = self.agent(&agent_id).filter(|_| recent.contains(&operation_id));
+                if let Some(agent) = agent
+                    && let Some(resources) = leftover(agent, &volume, reserved)
+                {
+                    let id = format!("release-{}.{}", now.index.0, agent.next_seq.0);
+                    let id =
+                        OperationId::parse(id).expect("letters, digits, dashes and dots are valid");
+                    // An agent that takes no orders keeps the reservation for a later plan.
+                    let release = Operation::Unreserve { resources };
+                    if let Ok((_, ordered)) = self.operate(now, None, &agent_id, &id, &release) {
+                        effects.extend(ordered);
+                    }
                 }
+                // Equal amounts merge, so a disk that counted twice could release an older one.
+                reserved.subtract(&volume.to_plain_disk());
             }
             *effects = dedup_capacity_changes(std::mem::take(effects));
         }
     }
 
-    /// Returns the volumes of named items whose CREATE has just failed.
-    fn failed_volumes(
+    /// Records that a transaction applies a file. No label tells this of an item without a name.
+    pub(super) fn mark_declared(&mut self, id: &TransactionId) {
+        if self.level >= level::REAL_DISKS
+            && let Some(record) = self.operations.transactions.get_mut(id)
+        {
+            Arc::make_mut(record).is_declared = true;
+        }
+    }
+
+    /// Returns the operations of files that have just failed.
+    fn failed_in_files(
         &self,
         effects: &[Effect],
-    ) -> BTreeMap<(AgentId, TransactionId), Vec<Resource>> {
-        let is_declared = |it: &&Resource| {
-            let kinds = [ItemKind::Volume, ItemKind::Reservation];
-            !it.is_refined() && kinds.into_iter().any(|kind| labelled(it, kind).is_some())
-        };
-        let mut failed = BTreeMap::<_, Vec<Resource>>::new();
+    ) -> BTreeMap<(AgentId, TransactionId), BTreeSet<OperationId>> {
+        let mut failed = BTreeMap::<_, BTreeSet<OperationId>>::new();
         for effect in effects {
             if let Effect::Change(Change::OperationSettled(id, OperationState::Failed)) = effect
                 && let Some(record) = self.operation(id)
                 && let Some(transaction_id) = &record.transaction_id
-                && let Operation::Create { volumes } = &record.operation
+                && self.transaction(transaction_id).is_some_and(|it| it.is_declared)
             {
                 let own = failed.entry((record.agent_id.clone(), transaction_id.clone()));
-                own.or_default().extend(volumes.iter().filter(is_declared).cloned());
+                own.or_default().insert(id.clone());
+            }
+        }
+        failed
+    }
+
+    /// Returns the volumes that a transaction has failed to create on an agent, in its order. Those
+    /// of refinements are left out, because their parents may have grown too.
+    fn failed_volumes(
+        &self,
+        id: &TransactionId,
+        agent_id: &AgentId,
+    ) -> Vec<(OperationId, Resource)> {
+        let members = self.transaction(id).into_iter().flat_map(|it| &it.operation_ids);
+        let mut failed = Vec::new();
+        for record in members.filter_map(|id| self.operation(id)) {
+            if let Operation::Create { volumes } = &record.operation
+                && record.agent_id == *agent_id
+                && record.state == OperationState::Failed
+            {
+                let own = volumes.iter().filter(|it| !it.is_refined());
+                failed.extend(own.map(|it| (record.operation_id.clone(), it.clone())));
             }
         }
         failed

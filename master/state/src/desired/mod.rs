@@ -103,6 +103,7 @@ impl State {
             let done =
                 draft.transact(now, principal, transaction_id, members, declaration.names_owners);
             effects = done.map_err(outdated)?.1;
+            draft.mark_declared(transaction_id);
             report.transaction_id = Some(transaction_id.clone());
             report.awaited.extend(members.iter().map(|it| it.operation_id.clone()));
         }

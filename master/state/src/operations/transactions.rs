@@ -42,6 +42,9 @@ pub struct TransactionRecord {
     pub failed: Vec<OperationId>,
     /// Number of its operations that have not been evicted.
     pub remembered: u64,
+    /// Whether it applies a file. Always false below [`crate::command::level::REAL_DISKS`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_declared: bool,
 }
 
 impl TransactionRecord {
@@ -240,6 +243,7 @@ impl State {
             pending: count,
             failed: Vec::new(),
             remembered: count,
+            is_declared: false,
         };
         self.operations.transactions.insert_mut(transaction_id.clone(), Arc::new(record));
         let transaction_id = transaction_id.clone();
