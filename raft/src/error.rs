@@ -2,7 +2,7 @@
 //! process.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
@@ -112,7 +112,7 @@ pub enum StartError {
         reason: String,
     },
     /// The disk failed.
-    #[error("cannot use {}", path.display())]
+    #[error("cannot use {}{}", path.display(), space_advice(path, source))]
     Io {
         /// The file or directory.
         path: PathBuf,
@@ -120,6 +120,21 @@ pub enum StartError {
         #[source]
         source: io::Error,
     },
+}
+
+/// Returns whether a call has failed for lack of space.
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Returns the cause and the remedy of a lack of space, or nothing for other errors.
+fn space_advice(path: &Path, error: &io::Error) -> String {
+    if !is_out_of_space(error) {
+        return String::new();
+    }
+    let text = error.to_string();
+    let cause = text.strip_prefix(&format!("{}: ", path.display())).unwrap_or(&text);
+    format!(": {cause}; free space on its disk or enlarge the disk, then repeat the command")
 }
 
 /// The node's data directory is not the one that the cluster has on record. The node has lost votes

@@ -136,7 +136,7 @@ const fn advice(cause: Cause) -> &'static str {
              it needs up to 15 s to leave a silent leader"
         }
         Cause::SecretsKey => "copy the file of --secrets-key from a master that has the key",
-        Cause::DiskFull => "free space on the disk of its --work-dir",
+        Cause::DiskFull => "free space on the disk of its --work-dir, or enlarge the disk",
         Cause::DiskStalled => "check the kernel log and the storage device",
         Cause::Diverged => "test the memory and the disk of its machine",
         Cause::Clock => "synchronize all clocks with chrony or ntpd",

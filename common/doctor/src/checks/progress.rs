@@ -31,7 +31,7 @@ fn finding(id: u64, own: &Fitness, is_disk_full: bool) -> Option<Finding> {
         (Severity::Note, message, cause.as_str())
     };
     let advice = if is_disk_full && cause == "disk" {
-        "free space on the disk of its --work-dir, and it continues by itself"
+        "free space on the disk of its --work-dir or enlarge the disk, and it continues by itself"
     } else {
         advice(cause)
     };

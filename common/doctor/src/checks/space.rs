@@ -19,8 +19,9 @@ pub(super) fn exhausted(survey: &Survey) -> Option<Finding> {
              have disk space; masters with a full disk: {full}"
         );
         let step = manual(
-            "free space on the disks of their --work-dir, without deleting the masters' files; \
-             they need no restart",
+            "free space on the disks of their --work-dir or enlarge the disks, without deleting \
+             the masters' files; they need no restart. If their own files fill the disks, see \
+             \"Full disk\" in docs/operate/masters.md",
         );
         Finding::new(Severity::Problem, Kind::Master, Subject::Masters, message, step)
     })

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use edge::address::Address;
-use raft::WorkDir;
+use raft::{StartError, WorkDir};
 use schema::{MasterFiles, routes};
 use tls::join::{Authorities, JoinToken, Leaf, Subject, generate_key};
 use toml::{Table, Value};
@@ -22,7 +22,7 @@ use crate::cli::commands::init::configs::{self, Paths, SECRETS_KEY};
 use crate::cli::commands::init::directory::Directory;
 use crate::cli::commands::init::edits::MACHINE;
 use crate::cli::commands::init::inventory::{Host, Inventory, PORT_MAX};
-use crate::exit::Failure;
+use crate::exit::{Failure, error_chain};
 use crate::flags::ConfigFile;
 use crate::flags::shared::{Kind, is_among, is_per_host};
 use crate::{MASTER, document};
@@ -58,7 +58,7 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
             session.exchange((Kind::Master, token), Identity::default(), routes::join_master);
         let (joined, key) = exchange.await?;
         let mut dir = Directory::create(&flags.out)?;
-        if let Some(old) = WorkDir(&work_dir).set_aside().map_err(refused)? {
+        if let Some(old) = WorkDir(&work_dir).set_aside().map_err(unusable)? {
             anstream::eprintln!("the earlier master's data is now in {}", old.display());
         }
         write_files(&mut dir, &joined, &key, &token.id())?;
@@ -70,7 +70,7 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
     dir.remove(&pending_key(Kind::Master))?;
     set_owner(&dir, &work_dir)?;
     if !raft::is_initialised(&work_dir) {
-        WorkDir(&work_dir).unblock().map_err(refused)?;
+        WorkDir(&work_dir).unblock().map_err(unusable)?;
     }
     describe(session, &dir)
 }
@@ -216,12 +216,30 @@ fn set_owner(dir: &Directory, work_dir: &Path) -> Result<(), Failure> {
     }
     let owner = std::fs::metadata(dir.path("master")).map_err(refused)?;
     let existing = work_dir.exists().then_some(WorkDir(work_dir));
-    existing.map_or(Ok(()), |it| it.set_owner((owner.uid(), owner.gid()))).map_err(refused)
+    existing.map_or(Ok(()), |it| it.set_owner((owner.uid(), owner.gid()))).map_err(unusable)
+}
+
+fn unusable(error: StartError) -> Failure {
+    refused(error_chain(error))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind;
+
     use super::*;
+
+    #[test]
+    fn an_unusable_work_directory_is_reported_with_its_cause() {
+        let full = "no storage space; free space on its disk or enlarge the disk, then repeat the \
+                    command";
+        let rows = [(ErrorKind::StorageFull, full), (ErrorKind::NotADirectory, "not a directory")];
+        for (kind, cause) in rows {
+            let failure = unusable(StartError::Io { path: "/m".into(), source: kind.into() });
+            let Failure::Refused(text) = failure else { panic!("{kind} is not a refusal") };
+            assert_eq!(text, format!("join: cannot use /m: {cause}"));
+        }
+    }
 
     #[test]
     fn a_master_inherits_only_the_edits_that_fit_its_host() {
