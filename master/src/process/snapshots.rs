@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use durable::Draft;
 use parking_lot::Mutex;
-use raft::Archive;
+use raft::{Archive, Environment};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -24,6 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 const STALLED_AFTER: Duration = Duration::from_secs(300);
 /// The time between checks for a leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The least space that a backup leaves on the disk of the work directory.
+const SPARE_BYTES_MIN: u64 = 16 << 20;
 
 /// Runs the schedule of `--snapshot-dir`, if there is one.
 pub(crate) async fn run(handle: Handle, config: Arc<Config>, report: Arc<Mutex<SnapshotReport>>) {
@@ -93,12 +96,31 @@ async fn save_if_due(
     }
     let export = handle.export().await.map_err(io::Error::other)?;
     let (now, keep) = (age(0).unwrap_or_default().as_secs(), config.snapshots.snapshot_keep.get());
+    let work_dir = config.work_dir.clone();
     spawn_blocking(move || {
-        // Raft cannot replace its snapshot during an export, so that must not wait for the target.
         let parts = export.collect::<io::Result<Vec<Bytes>>>()?;
+        if work_dir.metadata()?.dev() == series.directory.metadata()?.dev()
+            && let Some(free) = Environment::os().disk.free_bytes(&work_dir)?
+        {
+            check_space(parts.iter().map(|part| part.len() as u64).sum(), free)?;
+        }
         series.save(parts, now, keep).map(|()| now)
     })
     .await?
+}
+
+/// Refuses a backup on the master's own disk unless it leaves room for the next Raft snapshot,
+/// which is as large as the backup.
+fn check_space(bytes: u64, free: u64) -> io::Result<()> {
+    let spare = bytes.max(SPARE_BYTES_MIN);
+    if free >= bytes + spare {
+        return Ok(());
+    }
+    let [bytes, spare, free] = [bytes, spare, free].map(|it| it.div_ceil(1 << 20));
+    Err(io::Error::other(format!(
+        "it needs {bytes} MiB and must leave {spare} MiB for the master's own files, but their \
+         disk has {free} MiB free; use another disk for --snapshot-dir, or enlarge this one"
+    )))
 }
 
 /// The path, length and modification time of a file.
@@ -164,6 +186,16 @@ impl Series {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_backup_leaves_room_for_the_masters_files() {
+        for (bytes, free, fits) in [(1, 16, false), (1, 17, true), (20, 39, false), (20, 40, true)]
+        {
+            assert_eq!(check_space(bytes << 20, free << 20).is_ok(), fits, "{bytes} of {free}");
+        }
+        let error = check_space(20 << 20, 38 << 20).unwrap_err().to_string();
+        assert!(error.contains("needs 20 MiB") && error.contains("has 38 MiB free"), "{error}");
+    }
 
     #[test]
     fn a_damaged_backup_leaves_no_file_and_deletes_none() {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::adapter::env::deferring::DeferringDisk;
+use crate::adapter::env::deferring::{DeferringDisk, FREE_BYTES};
 use crate::adapter::env::{Disk, Executor};
 use crate::adapter::types::is_quorum;
 
@@ -19,8 +19,6 @@ use crate::adapter::types::is_quorum;
 const FORMER_FILE: &str = "headroom";
 /// The disk counts as full below this many free bytes.
 const FULL_BYTES: u64 = 1 << 20;
-/// The disk stops counting as full at this many free bytes.
-const FREE_BYTES: u64 = 4 << 20;
 /// Interval between checks.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 

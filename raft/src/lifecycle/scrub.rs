@@ -2,8 +2,9 @@
 //!
 //! A damaged snapshot is built again. A damaged entry that is applied is no longer needed once a
 //! snapshot covers it, so it is purged. One that is not applied has no such replacement, and ends
-//! the node. Transfers, backups and replication report what they find, and a periodic scrub reads
-//! the rest.
+//! the node. Transfers and replication report what they find, and a periodic scrub reads the rest.
+//!
+//! On a full disk, a large snapshot is also replaced once the state has become small.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::adapter::env::Executor;
-use crate::adapter::env::deferring::{is_abandoned, is_out_of_space};
+use crate::adapter::env::deferring::{FREE_BYTES, is_abandoned, is_out_of_space};
 use crate::adapter::types::{LogId, Raft, Types};
 use crate::apply::state_machine::StateMachine;
 use crate::error::Damage;
@@ -26,6 +27,8 @@ use crate::snapshot::store::SnapshotStore;
 
 /// Delay before a repair is tried again, as on a full disk or in quarantine.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Interval at which a node checks whether a smaller snapshot would free a full disk.
+const SHRINK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) struct Scrubber<M: Machine> {
     pub(crate) raft: Raft<M>,
@@ -40,7 +43,40 @@ pub(crate) struct Scrubber<M: Machine> {
 impl<M: Machine> Scrubber<M> {
     /// Never returns. The repairs run side by side, because the log's may wait for a snapshot.
     pub(crate) async fn run(self) {
-        tokio::join!(biased; self.scrub(), self.repair_snapshots(), self.repair_logs());
+        let (snapshots, logs) = (self.repair_snapshots(), self.repair_logs());
+        tokio::join!(biased; self.scrub(), snapshots, logs, self.shrink_snapshots());
+    }
+
+    /// A full disk takes too few entries to trigger the snapshot that drops released data.
+    async fn shrink_snapshots(&self) {
+        loop {
+            tokio::time::sleep(SHRINK_INTERVAL).await;
+            if self.snapshots.length() > FREE_BYTES
+                && !self.snapshots.damage.is_pending()
+                && let Err(error) = self.shrink_snapshot().await
+            {
+                tracing::debug!(%error, "cannot shrink the snapshot; retrying");
+            }
+        }
+    }
+
+    async fn shrink_snapshot(&self) -> io::Result<()> {
+        let snapshots = self.snapshots.clone();
+        let free = self.executor.run(move || snapshots.free_bytes_if_full()).await?;
+        let Some(free) = free else { return Ok(()) };
+        // The old snapshot stays until the new one is durable, so that must fit beside it. Encoding
+        // stops at the first chunk that does not.
+        let fits = move |_, state: &M::Snapshot| {
+            M::chunks(state)
+                .try_fold(free, |left, it| left.checked_sub(it.0.len() as u64))
+                .is_some()
+        };
+        if self.state.read_in_background(fits).await? != Some(true) {
+            return Ok(());
+        }
+        builder::build(&self.raft, &self.state, self.heartbeat).await.map_err(io::Error::other)?;
+        let snapshots = self.snapshots.clone();
+        self.executor.run(move || snapshots.compact()).await?
     }
 
     async fn scrub(&self) {

@@ -4,11 +4,13 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::FutureExt as _;
 use redb::{
     BackendError, Builder, CompactionMode, Database, DatabaseError, StorageBackend, StorageError,
 };
 
 use crate::adapter::codec::DecodeError;
+use crate::adapter::env::deferring::{FREE_BYTES, is_out_of_space};
 use crate::adapter::env::{Disk, File, OpenError};
 use crate::error::StartError;
 
@@ -59,6 +61,26 @@ impl StorageBackend for Backend {
 /// Opens or creates a database and verifies every page's checksum. Otherwise a corrupt file could
 /// cause a panic or return wrong data long after startup.
 pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError> {
+    open_with(disk, path, || false)
+}
+
+/// Like [`open`], but also compacts the file if the disk is full. A snapshot that did not fit
+/// leaves pages behind that nothing else would free. The log does not use this, because its free
+/// pages let it take entries on a full disk.
+pub(crate) fn open_and_release_space(disk: &dyn Disk, path: &Path) -> Result<Database, StartError> {
+    open_with(disk, path, || free_bytes_if_full(disk, path).is_some())
+}
+
+/// Returns the free space on the disk of a file, if that disk is full or almost full.
+pub(crate) fn free_bytes_if_full(disk: &dyn Disk, path: &Path) -> Option<u64> {
+    disk.free_bytes(path.parent()?).ok()?.filter(|free| *free < FREE_BYTES)
+}
+
+fn open_with(
+    disk: &dyn Disk,
+    path: &Path,
+    needs_space: impl FnOnce() -> bool,
+) -> Result<Database, StartError> {
     let io = |source| StartError::Io { path: path.to_owned(), source };
     if !disk.has_content(path).map_err(io)? {
         // Create it under a temporary name, so that a power failure cannot leave a file that looks
@@ -80,30 +102,41 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
     };
     let file = open_file(disk, path)?;
     let length = file.len().map_err(io)?;
+    // Moving pages into the file's holes would take the last free bytes, so holes do not count.
+    let allocated = if length > FREE_BYTES { file.allocated_len().map_err(io)? } else { 0 };
+    let needs_space = allocated > FREE_BYTES && needs_space();
     let mut database = open_checked(file)?;
-    if length <= COMPACT_MIN_BYTES {
+    if length <= COMPACT_MIN_BYTES && !needs_space {
         return Ok(database);
     }
-    match compact(&mut database, path, length) {
-        Ok(()) => Ok(database),
-        Err(redb::Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull => {
-            tracing::warn!(file = %path.display(), "not enough disk space to compact a file");
-            drop(database);
-            open_checked(open_file(disk, path)?)
+    let held_max = if needs_space { allocated - FREE_BYTES } else { length / COMPACT_MIN_RATIO };
+    match compact(&mut database, path, held_max) {
+        Ok(()) if !needs_space || disk.written(path).now_or_never().is_some() => {
+            return Ok(database);
         }
-        Err(error) => Err(io(io::Error::other(error.to_string()))),
+        // The writes were deferred. Closing the database drops them, as a crash would.
+        Ok(()) => {}
+        Err(redb::Error::Io(error)) if is_out_of_space(&error) => {}
+        Err(error) => return Err(io(io::Error::other(error.to_string()))),
     }
+    tracing::warn!(file = %path.display(), "not enough disk space to compact a file");
+    drop(database);
+    open_checked(open_file(disk, path)?)
 }
 
-/// Compacts the file if most of it is free. Compaction uses ordinary transactions and is crash
-/// safe.
-fn compact(database: &mut Database, path: &Path, length: u64) -> Result<(), redb::Error> {
+/// Compacts the file if it holds less than `held_max` bytes. Compaction uses ordinary transactions
+/// and is crash safe.
+pub(crate) fn compact(
+    database: &mut Database,
+    path: &Path,
+    held_max: u64,
+) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
     let stats = transaction.stats()?;
     transaction.abort()?;
     let held = stats.allocated_pages() * stats.page_size() as u64;
-    if length > held * COMPACT_MIN_RATIO {
-        tracing::info!(file = %path.display(), length, held, "compacting");
+    if held < held_max {
+        tracing::info!(file = %path.display(), held, "compacting");
         database.compact(CompactionMode::Balanced)?;
     }
     Ok(())
@@ -221,7 +254,7 @@ mod tests {
 
         let length = || std::fs::metadata(&path).unwrap().len();
         assert!(length() > 8 << 20);
-        compact(&mut database, &path, length()).unwrap();
+        compact(&mut database, &path, length() / COMPACT_MIN_RATIO).unwrap();
         assert!(length() < 4 << 20);
         let rows = database.begin_read().unwrap().open_table(ROWS).unwrap();
         assert_eq!(rows.get(99).unwrap().unwrap().value(), row);

@@ -6,7 +6,6 @@
 //! Each part after the first line is prefixed with its length (4 bytes, big endian).
 
 use std::io::{self, Read};
-use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message;
@@ -17,12 +16,10 @@ use thiserror::Error;
 
 use crate::adapter::codec::DecodeError;
 use crate::error::ProposeError;
-use crate::hash::Sha256;
+use crate::hash::{Checksum, Sha256, checksum};
 use crate::machine::{Chunk, Machine};
 use crate::node::Node;
-use crate::snapshot::store::{
-    ChunkError, ChunkVerifier, SnapshotHeader, SnapshotLease, SnapshotStore,
-};
+use crate::snapshot::store::{AppliedPosition, ChunkError, ChunkVerifier, SnapshotHeader};
 
 /// First bytes of the file.
 const MAGIC: &[u8] = b"holdfast snapshot 1\n";
@@ -213,14 +210,13 @@ fn try_read_exact(from: &mut impl Read, bytes: &mut [u8]) -> Result<bool, Archiv
     }
 }
 
-/// An iterator over the parts of a backup. The snapshot is not replaced while it exists.
+/// An iterator over the parts of a backup. It holds the chunks that it has not yet returned.
 pub struct Export {
     head: SnapshotHeader,
     saved_at: u64,
-    store: Arc<SnapshotStore>,
+    chunks: std::vec::IntoIter<(Chunk, Checksum)>,
     next: Part,
     hash: Sha256,
-    _lease: SnapshotLease,
 }
 
 #[derive(Clone, Copy)]
@@ -232,6 +228,20 @@ enum Part {
 }
 
 impl Export {
+    fn new(position: AppliedPosition, chunks: impl Iterator<Item = Chunk>) -> Self {
+        let (mut overall, mut length) = (Sha256::default(), 0);
+        let with_checksum = |chunk: Chunk| {
+            let sum = checksum(&chunk.0);
+            overall.update(sum);
+            length += chunk.0.len() as u64;
+            (chunk, sum)
+        };
+        let chunks = chunks.map(with_checksum).collect::<Vec<_>>().into_iter();
+        let checksum = overall.finalize();
+        let head = SnapshotHeader { position, chunks: chunks.len() as u64, checksum, length };
+        Self { head, saved_at: 0, chunks, next: Part::Head, hash: Sha256::default() }
+    }
+
     /// Records the wall time of the backup in its header.
     #[must_use]
     pub const fn dated(mut self, now: Timestamp) -> Self {
@@ -265,14 +275,8 @@ impl Iterator for Export {
                 self.next = self.chunk_or_end(0);
             }
             Part::Chunk(number) => {
-                let data = match self.store.chunk(&self.head, number) {
-                    Ok(data) => data,
-                    Err(error) => {
-                        self.next = Part::Done;
-                        return Some(Err(error));
-                    }
-                };
-                let checksum = crate::hash::checksum(&data).to_vec().into();
+                let (Chunk(data), sum) = self.chunks.next().expect("the header counts the chunks");
+                let (data, checksum) = (data.into(), sum.to_vec().into());
                 let chunk = wire::SnapshotChunk { number, data, checksum };
                 put(&mut bytes, &chunk.encode_to_vec());
                 self.next = self.chunk_or_end(number + 1);
@@ -294,16 +298,17 @@ fn put(bytes: &mut BytesMut, part: &[u8]) {
 }
 
 impl<M: Machine> Node<M> {
-    /// Builds a snapshot of everything applied locally and returns it as a backup.
+    /// Returns everything applied locally as a backup. It is serialized in memory, because a stored
+    /// snapshot needs space beside the previous one, and could fill the disk.
     ///
     /// # Errors
     /// `Stopped`, or `NotLeader` in quarantine.
     pub async fn export(&self) -> Result<Export, ProposeError> {
-        let store = &self.inner.snapshots;
-        self.build_snapshot().await?;
-        let lease = store.lease();
-        let head = store.head().ok_or(ProposeError::Stopped)?;
-        let (next, hash) = (Part::Head, Sha256::default());
-        Ok(Export { head, saved_at: 0, store: store.clone(), next, hash, _lease: lease })
+        let encode = |position, state: &M::Snapshot| Export::new(position, M::chunks(state));
+        let export = self.inner.state.read_in_background(encode).await;
+        let export = export.map_err(|_| ProposeError::Stopped)?;
+        let export = export.ok_or(ProposeError::NotLeader { leader: None })?;
+        // A node that has applied nothing has no state to restore.
+        export.head.position.last.map(|_| export).ok_or(ProposeError::Stopped)
     }
 }

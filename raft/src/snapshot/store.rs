@@ -195,7 +195,7 @@ pub(crate) struct SnapshotStore {
     retained: Mutex<Option<(Checksum, Instant)>>,
 }
 
-/// A lease held by a transfer or a backup. No new snapshot is built while one exists.
+/// A lease held by a transfer. No new snapshot is built while one exists.
 pub(crate) struct SnapshotLease {
     store: Arc<SnapshotStore>,
     /// Whether the transfer has started but not finished.
@@ -221,7 +221,7 @@ impl Drop for SnapshotLease {
 impl SnapshotStore {
     /// Opens the database and reads the snapshot's header.
     pub(crate) fn open(environment: &Environment, path: &Path) -> Result<Self, StartError> {
-        let database = database::open(environment.disk.as_ref(), path)?;
+        let database = database::open_and_release_space(environment.disk.as_ref(), path)?;
         let head = database.begin_read().map_err(io_error).and_then(|it| stored_head(&it));
         let head = head.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => corrupt(path, error),
@@ -474,6 +474,20 @@ impl SnapshotStore {
             Ok(false) => Err(self.damage.report("it has failed the integrity check")),
             Err(error) => Err(self.damage.report(error)),
         }
+    }
+
+    /// Returns the free space on this file's disk, if that is full.
+    pub(crate) fn free_bytes_if_full(&self) -> Option<u64> {
+        database::free_bytes_if_full(self.disk.as_ref(), self.path())
+    }
+
+    /// Returns the pages of earlier snapshots to the file system.
+    pub(crate) fn compact(&self) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let mut guard = self.database.write();
+        let database = guard.as_mut().ok_or_else(closed)?;
+        let compact = || database::compact(database, self.path(), u64::MAX).map_err(io_error);
+        self.damage.guard(compact).map_err(|error| self.damage.report(error))
     }
 
     pub(crate) fn close(&self) -> io::Result<()> {

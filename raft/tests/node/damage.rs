@@ -140,16 +140,14 @@ async fn snapshot_file_of_zeros_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_fails_on_a_damaged_snapshot_and_succeeds_after_the_repair() {
-    let mut cluster = Cluster::start(1, limits()).await;
+async fn backup_does_not_depend_on_a_damaged_snapshot() {
+    let cluster = Cluster::start(1, limits()).await;
     write_data(cluster.leader().await.0).await;
-    let export = cluster.nodes[&1].export().await.unwrap();
+    cluster.nodes[&1].build_snapshot().await.unwrap();
     damage(&file(&cluster, 1, SNAPSHOT), IN_SNAPSHOT);
-    let error = export.collect::<Result<Vec<_>, _>>().unwrap_err();
-    assert!(error.to_string().contains("raft-snapshot.redb is corrupt: chunk 0"), "{error}");
-    assert_repaired(&mut cluster, 1, SNAPSHOT).await;
     let export = with_timeout("a backup", cluster.nodes[&1].export()).await.unwrap();
-    export.collect::<Result<Vec<_>, _>>().unwrap();
+    let bytes = export.collect::<Result<Vec<_>, _>>().unwrap().concat();
+    raft::Archive::read(bytes.as_slice()).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

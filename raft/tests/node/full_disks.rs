@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::adapter::env::{OsNetwork, TaskExecutor};
-use raft::{Environment, Leadership, Limits, Node, ProposeError};
+use raft::{
+    Archive, Batch, Chunk, CorruptSnapshot, Environment, Leadership, Limits, Machine, Node,
+    ProposeError,
+};
 use raft_test_support::disk::{Filler, SimDisk};
 use raft_test_support::recorder::Recorder;
-use raft_test_support::register::{Register, padded};
+use raft_test_support::register::{Put, Register, Replaced, padded};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use resources::types::id::LogIndex;
@@ -49,7 +52,7 @@ impl Single {
         Self { disk, fatal, node, acknowledged: Vec::new(), next_key: 0 }
     }
 
-    async fn open(disk: &SimDisk, fatal: &Recorder) -> Node<Register> {
+    async fn open<M: Machine>(disk: &SimDisk, fatal: &Recorder) -> Node<M> {
         let environment = Environment {
             network: Arc::new(OsNetwork),
             disk: Arc::new(disk.clone()),
@@ -115,6 +118,87 @@ async fn the_reserve_is_a_segment_and_survives_restarts() {
     assert!(single.node.status().disk_stalled.is_some());
     single.restart(None).await;
     single.check_recovery().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_needs_no_disk_space() {
+    let mut single = Single::start().await;
+    assert!(single.write(ENTRY_BYTES).await);
+    single.disk.fill(0, Filler::Growing);
+    let parts = single.node.export().await.unwrap().collect::<Result<Vec<_>, _>>().unwrap();
+    let archive = Archive::read(parts.concat().as_slice()).unwrap();
+    assert!(archive.to_machine::<Register>().unwrap().get(0).is_some());
+    let status = single.node.status();
+    assert_eq!((status.applied, status.snapshot), (Some(archive.index()), None));
+}
+
+/// A machine whose snapshots have as many chunks of 60 kB as the last written value.
+#[derive(Default)]
+struct Large(usize);
+
+impl Machine for Large {
+    type Command = Put;
+    type Response = Replaced;
+    type Effect = u64;
+    type Snapshot = usize;
+
+    fn apply(
+        &mut self,
+        index: LogIndex,
+        batch: &Batch<Put>,
+        step: impl Fn(),
+    ) -> Vec<(Replaced, Vec<u64>)> {
+        self.0 = batch.commands[0].value.try_into().unwrap();
+        Register::default().apply(index, batch, step)
+    }
+    fn snapshot(&self) -> usize {
+        self.0
+    }
+    fn chunks(count: &usize) -> impl Iterator<Item = Chunk> {
+        std::iter::repeat_n(Chunk(vec![7; 60_000]), *count)
+    }
+    fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+        Ok(Self(chunks.count()))
+    }
+}
+
+async fn resize(node: &Node<Large>, chunks: u64) {
+    drop(node.leadership().wait_for(|now| matches!(now, Leadership::Leading { .. })).await);
+    node.propose(padded(0, chunks, 0)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn releasing_data_frees_a_disk_that_the_snapshot_fills() {
+    let (disk, fatal) = (SimDisk::default(), Recorder::default());
+    let node = Single::open::<Large>(&disk, &fatal).await;
+    resize(&node, 200).await;
+    node.build_snapshot().await.unwrap();
+    disk.fill(500_000, Filler::Idle);
+    eventually("a full disk", || node.status().is_disk_full.then_some(())).await;
+    resize(&node, 1).await;
+    eventually("free space", || (!node.status().is_disk_full).then_some(())).await;
+    disk.cut_power(0);
+    assert_eq!(fatal.errors(), [""; 0]);
+    node.shutdown().await;
+    let node = Single::open::<Large>(&disk, &Recorder::default()).await;
+    assert_eq!(node.read(|large| large.0), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_frees_the_space_of_a_snapshot_that_did_not_fit() {
+    let (disk, fatal) = (SimDisk::default(), Recorder::default());
+    let node = Single::open::<Large>(&disk, &fatal).await;
+    resize(&node, 200).await;
+    let stored = node.build_snapshot().await.unwrap();
+    resize(&node, 200).await;
+    disk.fill(8 << 20, Filler::Idle);
+    assert_eq!(node.build_snapshot().await, Err(ProposeError::DiskFull));
+    node.shutdown().await;
+
+    let node = Single::open::<Large>(&disk, &fatal).await;
+    assert_eq!((node.status().is_disk_full, node.status().snapshot), (false, Some(stored)));
+    resize(&node, 200).await;
+    assert_eq!(fatal.errors(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
-//! `GET /api/v1/snapshot`: exports the committed state as one checksummed file. It is streamed from
-//! disk, so memory use does not depend on the size of the state. `/api/v1/restore` shows and lifts
-//! the holds that follow a restore.
+//! `GET /api/v1/snapshot`: exports the committed state as one checksummed file. It is serialized
+//! in memory, and needs no disk space. `/api/v1/restore` shows and lifts the holds that follow a
+//! restore.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -36,9 +36,7 @@ pub(crate) async fn save(app: &App, request: &ApiRequest) -> Result<Response, Ap
     // The read barrier ensures that the snapshot includes every write acknowledged before this
     // call.
     authorize_contents(app, request, &app.view(request, Consistency::Linearizable).await?.state)?;
-    let export = app.handle.export().await.map_err(|error| {
-        if error == raft::ProposeError::DiskFull { ApiError::DiskFull } else { ApiError::NoLeader }
-    })?;
+    let export = app.handle.export().await.map_err(|_| ApiError::NoLeader)?;
     // The export may include later writes.
     authorize_contents(app, request, &app.view(request, Consistency::Stale).await?.state)?;
     tracing::info!(index = export.index().0, "exporting a snapshot");

@@ -21,11 +21,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{BoxFuture, Disk, File, OpenError};
+pub(crate) use crate::error::is_out_of_space;
 
-/// Returns whether a call has failed for lack of space.
-pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
+/// The disk stops counting as full at this many free bytes.
+pub(crate) const FREE_BYTES: u64 = 4 << 20;
 
 /// Returns whether a wait for space has ended because the node stops. That is not fatal.
 pub(crate) fn is_abandoned(error: &io::Error) -> bool {
@@ -316,6 +315,9 @@ impl Drop for Handle {
 impl File for Handle {
     fn len(&self) -> io::Result<u64> {
         self.0.state.read().len()
+    }
+    fn allocated_len(&self) -> io::Result<u64> {
+        self.0.state.read().file()?.allocated_len()
     }
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.0.state.read().read(offset, out)

@@ -197,6 +197,13 @@ pub trait File: Debug + Send + Sync + 'static {
     /// # Errors
     /// Any I/O error.
     fn len(&self) -> io::Result<u64>;
+    /// Returns the bytes that the file takes on the disk, which leaves out its holes.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    fn allocated_len(&self) -> io::Result<u64> {
+        self.len()
+    }
     /// Fills `out` from `offset`.
     ///
     /// # Errors

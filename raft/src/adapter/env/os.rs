@@ -3,7 +3,7 @@
 use std::fs::{self, File as OsFile, OpenOptions, TryLockError};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use tls::Stream;
@@ -121,6 +121,9 @@ struct LockedFile(OsFile);
 impl File for LockedFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
+    }
+    fn allocated_len(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.blocks() * 512)
     }
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.0.read_exact_at(out, offset)

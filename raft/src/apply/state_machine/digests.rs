@@ -115,6 +115,21 @@ impl<M: Machine> StateMachine<M> {
         self.on_apply_thread(move |shared| shared.state.lock().capture(index)).await
     }
 
+    /// Runs a job on the current state in a blocking thread. Returns `None` in quarantine.
+    pub(crate) async fn read_in_background<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(AppliedPosition, &M::Snapshot) -> T + Send + 'static,
+    ) -> io::Result<Option<T>> {
+        let captured = self.on_apply_thread(|shared| {
+            let state = shared.state.lock();
+            (!state.is_quarantined).then(|| state.capture_now())
+        });
+        let Some(CapturedState { position, snapshot, .. }) = captured.await? else {
+            return Ok(None);
+        };
+        self.blocking(move || Some(job(position, &snapshot))).await
+    }
+
     /// Computes the digests of a captured state in a blocking thread.
     pub(crate) async fn digests(&self, captured: CapturedState<M>) -> io::Result<Option<Digests>> {
         let CapturedState { position, snapshot, sections } = captured;
