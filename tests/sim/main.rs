@@ -160,7 +160,7 @@ fn rivals() {
 /// Runs two seeds in which a service uses the volumes of spread reservations.
 #[test]
 fn borrowed_volumes() {
-    let runs = seeds::run([0, 1].map(|it| fault_profile::FIRST_BORROWER_SEED + it), 1);
+    let runs = seeds::run([0, 45].map(|it| fault_profile::FIRST_BORROWER_SEED + it), 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &clients::borrower::REQUIRED);
 }
