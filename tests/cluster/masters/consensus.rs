@@ -149,6 +149,9 @@ async fn stores_are_private_to_their_owner() {
         assert_eq!(mode(&dir), 0o700);
         files.iter().for_each(|file| assert_eq!(mode(file), 0o600, "{}", file.display()));
     };
+    // The audit log is written in the background.
+    let has_audit_log = async || fs::metadata(dir.join("trail-0")).map_err(|it| it.to_string());
+    wait::until("the audit log's first file", DEADLINE, has_audit_log).await.unwrap();
     dev.cluster.stop_members(&[FIRST_MASTER]).await.unwrap();
     assert_private();
     // Older versions left these permissions.
