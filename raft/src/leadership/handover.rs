@@ -9,7 +9,7 @@ use openraft::vote::RaftLeaderId;
 use openraft::{Instant as _, RaftState};
 use tokio::sync::oneshot;
 
-use crate::adapter::types::{LogId, Raft, Types, Vote};
+use crate::adapter::types::{LogId, Raft, Types, Vote, is_quorum};
 use crate::machine::Machine;
 use crate::membership::peers::Members;
 use crate::network::Handshake;
@@ -39,6 +39,9 @@ pub(crate) fn best_successor<M: Machine>(
 
 /// Returns whether this node leads, and another voter with free disk space can take over.
 ///
+/// The voters with space must be a majority. Otherwise no leader could add data, and if the few
+/// with space had other faults, each full leader would hand over to one that cannot keep the lead.
+///
 /// A full follower skips only the early elections, so that the others try first. It must still
 /// campaign, because they may be full too, or lack some of its entries.
 ///
@@ -54,13 +57,17 @@ pub(crate) fn has_successor_with_space<M: Machine>(
     let metrics = metrics.borrow_watched();
     let Some(last_acks) = &metrics.heartbeat else { return false };
     let matched = |id| Some(metrics.replication.as_ref()?.get(&id)?.as_ref()?.index);
-    metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).any(|id| {
+    let has_space = |id| {
         let at = last_acks.get(&id).copied().flatten();
-        at.is_some_and(|at| at.elapsed() < timeout)
-            && !handshake.is_full(id)
+        id != metrics.id && at.is_some_and(|at| at.elapsed() < timeout) && !handshake.is_full(id)
+    };
+    let can_take_over = |id| {
+        has_space(id)
             && !handshake.is_degraded(id)
             && (sync_time * 3 < timeout || matched(id) == metrics.last_log_index)
-    })
+    };
+    is_quorum(metrics.membership_config.membership().get_joint_config(), has_space)
+        && metrics.membership_config.voter_ids().any(can_take_over)
 }
 
 /// Steps down after a transfer that `to` did not complete.

@@ -98,7 +98,7 @@ impl<M: Machine> Monitor<M> {
     }
 
     /// Returns the fault with which this node neither leads nor campaigns. A full disk is one only
-    /// for a leader, and only if another voter has space.
+    /// for a leader, and only if the voters with space are a majority.
     fn reason_to_leave(&self) -> Option<Reason> {
         let Trials { raft, state, handshake, .. } = &*self.trials;
         if state.quarantine().is_active() {
