@@ -43,6 +43,10 @@ pub struct IsolationFlags {
     /// Cgroup below which the cgroups of tasks are created
     #[arg(long, value_name = "NAME", default_value = "holdfast")]
     pub cgroups_root: String,
+    /// Cgroup for the supervisors of tasks, so that signals to the agent's systemd unit miss them;
+    /// default: the agent's own
+    #[arg(long, value_name = "NAME")]
+    pub supervisor_cgroup: Option<String>,
     /// Cap each task at its cpus, even if the host is idle
     #[arg(long, num_args = 0..=1, require_equals = true, action = ArgAction::Set)]
     #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
@@ -116,6 +120,8 @@ pub struct IsolationConfig {
     pub(crate) cgroups_hierarchy: PathBuf,
     /// Relative to the hierarchy.
     pub(crate) cgroups_root: PathBuf,
+    /// Relative to the hierarchy.
+    pub(crate) supervisor_cgroup: Option<PathBuf>,
     pub(crate) enables_cfs: bool,
     /// `None` if the flag was not given.
     pub(crate) limits_swap: Option<bool>,
@@ -156,15 +162,21 @@ impl IsolationFlags {
         let disk_interval = disk_interval.ok_or_else(|| {
             invalid_flag("container-disk-watch-interval", interval, "a duration such as 15secs")
         })?;
-        let cgroups_root = Path::new(self.cgroups_root.trim_start_matches('/'));
-        if !is_plain(cgroups_root) {
-            return Err(invalid_flag("cgroups-root", &self.cgroups_root, "a path without '..'"));
+        let cgroups_root = cgroup_path("cgroups-root", &self.cgroups_root)?;
+        let supervisor_cgroup =
+            self.supervisor_cgroup.as_ref().map(|it| cgroup_path("supervisor-cgroup", it));
+        let supervisor_cgroup = supervisor_cgroup.transpose()?;
+        // On v2, a cgroup with processes cannot pass limits on to those below it.
+        if let Some(path) = supervisor_cgroup.as_ref().filter(|it| cgroups_root.starts_with(it)) {
+            let expected = "a cgroup that does not contain --cgroups-root";
+            return Err(invalid_flag("supervisor-cgroup", path.display().to_string(), expected));
         }
         Ok(IsolationConfig {
             required,
             is_auto,
             cgroups_hierarchy: absolute("cgroups-hierarchy", &self.cgroups_hierarchy)?,
-            cgroups_root: cgroups_root.to_owned(),
+            cgroups_root,
+            supervisor_cgroup,
             enables_cfs: self.cgroups_enable_cfs,
             limits_swap: self.cgroups_limit_swap,
             enforces_disk: enforces_disk.unwrap_or(is_auto),
@@ -212,6 +224,7 @@ impl IsolationFlags {
             ("image_providers", self.image_providers.clone()),
             ("cgroups_hierarchy", Some(self.cgroups_hierarchy.clone())),
             ("cgroups_root", Some(self.cgroups_root.clone())),
+            ("supervisor_cgroup", self.supervisor_cgroup.clone()),
             ("cgroups_enable_cfs", Some(self.cgroups_enable_cfs.to_string())),
             ("cgroups_limit_swap", self.cgroups_limit_swap.map(|it| it.to_string())),
             (
@@ -225,6 +238,11 @@ impl IsolationFlags {
         ];
         values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }
+}
+
+fn cgroup_path(flag: &'static str, text: &str) -> Result<PathBuf, ConfigError> {
+    let path = PathBuf::from(text.trim_start_matches('/'));
+    if is_plain(&path) { Ok(path) } else { Err(invalid_flag(flag, text, "a path without '..'")) }
 }
 
 /// Returns whether a path consists of one or more ordinary names.
@@ -292,6 +310,8 @@ mod tests {
             ("--allowed-host-paths=/srv,etc", "an absolute path"),
             ("--image-providers=appc", "'appc'"),
             ("--cgroups-root=../x", "without '..'"),
+            ("--supervisor-cgroup=/", "without '..'"),
+            ("--supervisor-cgroup=holdfast", "does not contain --cgroups-root"),
             ("--container-disk-watch-interval=0secs", "a duration"),
         ] {
             let error = config(line).unwrap_err().to_string();

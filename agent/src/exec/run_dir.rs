@@ -55,7 +55,7 @@ pub(crate) fn connect(run_dir: &Path) -> io::Result<Option<UnixStream>> {
 }
 
 /// Lists the run directories in `runs` whose supervisor is running.
-pub(super) fn live_runs(runs: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn live_runs(runs: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(runs) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?.collect::<io::Result<Vec<_>>>()?,

@@ -6,6 +6,7 @@
 //! - `mounts.rs`: volumes as mounts
 //! - `runtime.rs`: containers under runc
 //! - `lifecycle.rs`: an image's settings, the rights of mounts, and stops
+//! - `supervisors.rs`: the cgroup and the signals of supervisors
 //! - `peer_faults.rs`: known faults of similar systems
 //! - `images.rs`: pulling, caching and collecting images
 //! - `fetcher.rs`: downloads and archives
@@ -26,4 +27,5 @@ mod peer_faults;
 mod pods;
 pub(crate) mod registry;
 mod runtime;
+mod supervisors;
 pub(crate) mod support;

@@ -20,7 +20,7 @@ const TERMINAL: [&str; 7] = ["FINISHED", "FAILED", "KILLED", "ERROR", "LOST", "D
 static NEXT_ROOT: AtomicU32 = AtomicU32::new(0);
 
 /// The cgroup root of one test, which is removed on drop.
-pub(crate) struct CgroupRoot(String);
+pub(crate) struct CgroupRoot(pub(crate) String);
 
 impl CgroupRoot {
     pub(crate) fn new() -> Self {

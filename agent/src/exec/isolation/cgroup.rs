@@ -348,7 +348,7 @@ impl Cgroup {
 }
 
 /// Writes a control file, which is never created.
-fn write(file: &Path, value: &str) -> io::Result<()> {
+pub(super) fn write(file: &Path, value: &str) -> io::Result<()> {
     let opened = fs::File::options().write(true).open(file);
     let written = opened.and_then(|mut opened| opened.write_all(value.as_bytes()));
     written.map_err(context(&format!("write {value} to"), file))

@@ -13,6 +13,7 @@ use super::cgroup::{Cgroup, Policy};
 use super::disk::DiskWatch;
 use super::limits::Limits;
 use super::runtime::Runtime;
+use super::supervisors::SupervisorCgroup;
 use super::{context, mounts, on_own_thread};
 use crate::config::isolation::{IsolationConfig, Isolator};
 use crate::exec::frame::{read_file, write_file};
@@ -37,6 +38,9 @@ pub(crate) struct Isolation {
     /// Set if tasks resolve the names of services.
     #[serde(default)]
     pub(crate) resolver: Option<Resolver>,
+    /// Only the agent uses this.
+    #[serde(skip)]
+    pub(crate) supervisors: SupervisorCgroup,
 }
 
 impl Isolation {
@@ -103,6 +107,7 @@ impl Isolation {
             info!(isolators, enforces_disk, caps_cpu = policy.cfs, "tasks are isolated");
         }
         let (interval, is_enforced) = (config.disk_interval, config.enforces_disk);
+        let create = |path| SupervisorCgroup::create(&config.cgroups_hierarchy, path);
         Ok(Self {
             cgroups: (cpu || memory || tracks).then_some(root),
             policy,
@@ -111,6 +116,7 @@ impl Isolation {
             runtime,
             host_paths: config.host_paths.clone(),
             resolver: None,
+            supervisors: config.supervisor_cgroup.as_deref().map(create).unwrap_or_default(),
         })
     }
 

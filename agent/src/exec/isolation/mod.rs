@@ -9,6 +9,7 @@
 //! - `host.rs`: what the host supports, and the resulting settings
 //! - `limits.rs`: the amounts that a task may use, and the report of a breach
 //! - `cgroup.rs`: cgroups v1 and v2
+//! - `supervisors.rs`: the cgroup of the supervisors themselves
 //! - `disk.rs`: disk quotas by periodic measurement
 //! - `rlimits.rs`: POSIX resource limits
 //! - `capabilities.rs`: additional Linux capabilities
@@ -32,6 +33,7 @@ pub(crate) mod limits;
 pub(crate) mod mounts;
 pub(crate) mod rlimits;
 pub(crate) mod runtime;
+pub(crate) mod supervisors;
 pub(crate) mod usage;
 
 use std::io;

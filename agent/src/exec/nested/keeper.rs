@@ -141,6 +141,7 @@ pub fn keep_nested() -> ExitCode {
 }
 
 fn keep() -> io::Result<()> {
+    process::set_name(c"hf-nested");
     close_fds::set_fds_cloexec_threadsafe(3, &[]);
     crate::exec::isolation::rlimits::reset_open_files()?;
     // A signal to the agent's process group must not end the keeper before it has cleaned up.

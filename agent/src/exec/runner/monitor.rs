@@ -476,6 +476,10 @@ pub(crate) fn spawn_supervisor(
     // own files are already close-on-exec, and the child's standard streams are set up afterwards.
     close_fds::set_fds_cloexec_threadsafe(3, &[]);
     let child = command.spawn()?;
+    // Without its job it starts no process, so all of them inherit the cgroup.
+    if let Some(pid) = child.id() {
+        job.isolation.supervisors.add(pid);
+    }
     failpoint::pass("a supervisor is started");
     agent_end.write_all(&encode_frame(&JobOrder::Begin(Box::new(job)))?)?;
     agent_end.set_nonblocking(true)?;

@@ -46,7 +46,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use agent_protocol::heartbeat;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
 use self::event_log::EventLog;
@@ -59,6 +59,7 @@ use crate::exec::isolation::limits::Limitation;
 use crate::exec::isolation::{dns, enter, rlimits};
 use crate::exec::protocol::{EventKind, Job, JobOrder, SUPERVISOR_VERSION};
 use crate::exec::run_dir::{Claim, SOCKET, SupervisorIdentity};
+use crate::exec::system::process::set_name;
 
 /// Time between looks at the cgroups. On v1 the kernel kills only one process of a task that is out
 /// of memory, so the supervisor has to notice and kill the others.
@@ -69,7 +70,9 @@ const REAP_INTERVAL: Duration = Duration::from_secs(30);
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 /// These stop the tasks, not the supervisor, which holds their output pipes. Handling them also
 /// keeps tasks from inheriting an ignored signal from the agent.
-const STOP_SIGNALS: [i32; 4] = [SIGTERM, SIGINT, SIGHUP, SIGQUIT];
+const STOP_SIGNALS: [i32; 3] = [SIGTERM, SIGINT, SIGQUIT];
+/// These are meant for the agent or for a task. They get a handler that does nothing.
+const STRAY_SIGNALS: [i32; 3] = [SIGHUP, SIGUSR1, SIGUSR2];
 
 /// An input to the supervisor's loop.
 enum Input {
@@ -98,6 +101,9 @@ pub fn supervise() -> ExitCode {
 }
 
 fn run() -> io::Result<()> {
+    for signal in STRAY_SIGNALS {
+        signal_hook::flag::register(signal, Arc::default())?;
+    }
     let mut agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // This fails only for a process group leader, which a keeper is and a supervisor is not.
     let _session = rustix::process::setsid();
@@ -105,6 +111,11 @@ fn run() -> io::Result<()> {
     // Without a buffer, because descriptors may follow.
     let first = read_frame(&mut agent)?;
     agent.set_read_timeout(None)?;
+    set_name(match first {
+        Some(JobOrder::Begin(_)) => c"hf-supervisor",
+        Some(JobOrder::Keep) => c"hf-keeper",
+        _ => c"hf-helper",
+    });
     // A DEFAULT executor needs descriptors for any number of tasks, which its keepers start.
     if !matches!(&first, Some(JobOrder::Begin(job)) if job.group.is_some()) {
         rlimits::reset_open_files()?;

@@ -80,6 +80,12 @@ pub(crate) fn program_name(pid: u32) -> Option<String> {
     String::from_utf8(arguments.split(|byte| *byte == 0).next()?.to_vec()).ok()
 }
 
+/// Names this process, which `/proc/self/exe` would name `exe`. A name must not contain `holdfast`,
+/// or `pkill holdfast` would end the tasks together with the agent.
+pub(crate) fn set_name(name: &std::ffi::CStr) {
+    let _cosmetic = rustix::thread::set_name(name);
+}
+
 /// Returns whether a process can still run. A zombie cannot, unless only its main thread has
 /// exited: the kernel shows the state of that thread.
 pub(crate) fn is_alive(pid: u32) -> bool {
