@@ -248,6 +248,12 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
     if !rustix::process::geteuid().is_root() {
         warn!("the agent is not root: all tasks run as its own user, whichever user they name");
     }
+    if !storage::volumes::directory::detects_mount_roots() {
+        warn!(
+            "this kernel does not report mount points, so a disk that is not mounted can go \
+             unnoticed, and volumes can land below its mount point; use Linux 5.8 or later"
+        );
+    }
 
     let (stop, stopped) = watch::channel(false);
     let (driver_tx, driver_rx) = watch::channel(None);

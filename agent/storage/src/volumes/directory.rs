@@ -66,6 +66,13 @@ pub(super) fn marker_of(file: &OwnedFd) -> rustix::io::Result<Marker> {
     Ok(Marker { device, inode, birth: (birth != 0).then_some(birth) })
 }
 
+/// Returns whether the kernel tells mount roots from other directories, as it does since Linux 5.8.
+#[must_use]
+pub fn detects_mount_roots() -> bool {
+    let stat = rustix::fs::statx(rustix::fs::CWD, "/", AtFlags::empty(), StatxFlags::empty());
+    stat.is_ok_and(|it| it.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT))
+}
+
 /// Returns true only if the kernel confirms that this directory is not a mount root.
 pub fn is_unmounted(directory: &OwnedFd) -> bool {
     let stat = rustix::fs::statx(directory, "", AtFlags::EMPTY_PATH, StatxFlags::empty());
