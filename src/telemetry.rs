@@ -1,15 +1,18 @@
 //! Logging and panic handling. Logs go to standard error, filtered by `HOLDFAST_LOG` and formatted
 //! according to `HOLDFAST_LOG_FORMAT`. Commands write them at once, and servers through a queue.
+//! In systemd's journal, a line has a priority, and as text no time of its own.
 //!
 //! Code that ends a server names its last event `fatal`, as in `error!(name: "fatal", ...)`. That
 //! call returns once the queue is written, or after `EXIT_WAIT`.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
+use tracing::Level;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -27,13 +30,35 @@ const EXIT_WAIT: Duration = Duration::from_secs(1);
 /// Set in masters and agents.
 static QUEUE: OnceLock<LogQueue> = OnceLock::new();
 
+/// Whether standard error leads to the journal. The variable alone does not tell, because a process
+/// whose output is redirected inherits it too.
+static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
+    let own = rustix::fs::fstat(io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
+});
+
+/// For the journal, starts each line with its syslog priority, which the journal removes.
+fn with_priority(level: Level, text: &str) -> Cow<'_, str> {
+    if !*IS_JOURNAL {
+        return text.into();
+    }
+    let priority = match level {
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
+    };
+    text.split_inclusive('\n').flat_map(|line| [priority, line]).collect()
+}
+
 /// Sends all further lines through a queue, which counts those that it drops.
 pub(crate) fn use_queue(dropped: &'static AtomicU64) {
     QUEUE.get_or_init(|| LogQueue::start(io::stderr(), dropped));
 }
 
-/// Writes any queued lines and then `text`, before the process ends.
+/// Writes any queued lines and then the error `text`, before the process ends.
 pub(crate) fn finish(text: &str) {
+    let text = with_priority(Level::ERROR, text);
     match QUEUE.get() {
         Some(queue) => queue.push_last(text.as_bytes(), EXIT_WAIT),
         // There is nowhere to report a failure.
@@ -110,7 +135,8 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
     let lines = match std::env::var(FORMAT_VARIABLE).unwrap_or_default().as_str() {
         "" | "text" => {
             let lines = lines.compact().fmt_fields(EscapedFields).with_writer(Output::default());
-            lines.with_ansi(io::stderr().is_terminal()).boxed()
+            let lines = lines.with_ansi(io::stderr().is_terminal());
+            if *IS_JOURNAL { lines.without_time().boxed() } else { lines.boxed() }
         }
         "json" => lines
             .json()
@@ -145,6 +171,7 @@ impl<'w> FormatFields<'w> for EscapedFields {
 struct Output {
     is_json: bool,
     is_fatal: bool,
+    level: Option<Level>,
 }
 
 impl fmt::MakeWriter<'_> for Output {
@@ -155,7 +182,7 @@ impl fmt::MakeWriter<'_> for Output {
     }
 
     fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
-        Self { is_fatal: event.name() == "fatal", ..*self }
+        Self { is_fatal: event.name() == "fatal", level: Some(*event.level()), ..*self }
     }
 }
 
@@ -166,8 +193,9 @@ impl Write for Output {
             // JSON leaves some control characters raw.
             line = (escape::line(line.trim_end_matches('\n')) + "\n").into();
         }
+        let line = with_priority(self.level.unwrap_or(Level::INFO), &line);
         match QUEUE.get() {
-            Some(_) if self.is_fatal => finish(&line),
+            Some(queue) if self.is_fatal => queue.push_last(line.as_bytes(), EXIT_WAIT),
             Some(queue) => queue.push(line.as_bytes()),
             None => StderrWriter.write_all(line.as_bytes())?,
         }

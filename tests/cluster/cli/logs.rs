@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::process::Child;
 
@@ -44,6 +45,24 @@ async fn lines_are_json_on_request_and_name_their_term() {
     let created = line(Member::Agent(0), "volume created");
     assert_eq!(&created["span"]["term"], term);
     assert_eq!(created["span"]["agent_id"], dev.agent_id(0).await);
+}
+
+#[test]
+fn only_the_journal_gets_priorities_in_place_of_times() {
+    for (is_journal, expected) in
+        [(true, ["<4> WARN ", "<3>holdfast: "]), (false, ["2", "holdfast: "])]
+    {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let file = log.as_file().metadata().unwrap();
+        let stream = format!("{}:{}", file.dev(), file.ino() + u64::from(!is_journal));
+        // The variable gives a warning, and the missing --work-dir an error.
+        let mut process = command(&["stop-tasks"]);
+        process.env("MESOS_UNKNOWN", "1").env("JOURNAL_STREAM", stream);
+        assert_eq!(process.stderr(log.reopen().unwrap()).status().unwrap().code(), Some(2));
+        let text = fs::read_to_string(&log).unwrap();
+        assert_eq!(text.lines().count(), 2, "{text}");
+        assert!(text.lines().zip(expected).all(|(line, start)| line.starts_with(start)), "{text}");
+    }
 }
 
 #[tokio::test]
