@@ -225,7 +225,7 @@ fn start(
 
 /// Stops the tasks of the agent with these flags. The unit `holdfast-tasks` runs it at shutdown.
 fn stop_tasks(argv: &[String]) -> Result<(), Failure> {
-    let (flags, _, notes) = STOP_TASKS.parse_with_notes::<agent::config::Flags>(argv)?;
+    let (flags, notes) = STOP_TASKS.parse_at_least::<agent::config::Flags>(argv, "work-dir")?;
     start_logging(&notes)?;
     let work_dir = flags.work_dir.filter(|it| std::path::Path::new(it).is_dir());
     let work_dir = work_dir.ok_or_else(|| {

@@ -150,6 +150,29 @@ impl Process {
         self.parse_sources(argv, &environment(), config)
     }
 
+    /// Like [`Self::parse_with_notes`]. If the config file is invalid, takes only the line of
+    /// `flag` from it, and makes the error a warning.
+    pub(crate) fn parse_at_least<F: Args>(
+        self,
+        argv: &[String],
+        flag: &str,
+    ) -> Result<(F, Notes), Failure> {
+        let failure = match self.parse_with_notes(argv) {
+            Err(failure @ Failure::Usage(_)) => failure,
+            parsed => return parsed.map(|(flags, _, notes)| (flags, notes)),
+        };
+        let command = self.command::<F>();
+        let sources = Settings::read(&command, self.daemon(), argv, &environment(), Some(""));
+        let text = sources.ok().and_then(|it| edge::input::read_file(it.config_path()?).ok());
+        let text = text.unwrap_or_default();
+        let key = |line: &str| self.canonical(line.split('=').next().unwrap_or_default());
+        let line = text.lines().find(|line| key(line).trim_matches(['"', '\'']) == flag);
+        let parsed = line.and_then(|line| self.parse_text(argv, Some(line)).ok());
+        let Some((flags, _, mut notes)) = parsed else { return Err(failure) };
+        notes.warnings.push(format!("{}; continuing with '{flag}' alone", failure.text()));
+        Ok((flags, notes))
+    }
+
     /// Collects the values of the flags without checking them.
     pub(crate) fn peek<F: Args>(
         self,

@@ -179,3 +179,21 @@ async fn stop_tasks_removes_the_cgroup_of_a_killed_supervisor() {
     assert!(command(&["stop-tasks", "--work-dir"]).arg(work_dir).status().unwrap().success());
     assert_eq!(agent.cgroups.executors().len(), 0);
 }
+
+#[tokio::test]
+#[ignore = "system: needs root"]
+async fn stop_tasks_needs_only_the_work_directory_from_the_config_file() {
+    let mut agent = Isolated::start(&[]).await;
+    for (id, mistake) in
+        [("a", "isolaton = 'auto'"), ("b", "listen = "), ("c", "cgroups-enable-cfs = 7")]
+    {
+        start(&mut agent, id, task(id, IDLE, 32.0)).await;
+        let config = agent.dev.dir().join("agent.toml");
+        let work_dir = agent.dev.work_dir(0).display();
+        fs::write(&config, format!("{mistake}\nwork_dir = '{work_dir}'\n")).unwrap();
+        let output = command(&["stop-tasks", "--config"]).arg(config).output().unwrap();
+        let log = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() && log.contains("with 'work-dir' alone"), "{log}");
+        assert_eq!(agent.ended(id).await["state"], "TASK_KILLED");
+    }
+}
