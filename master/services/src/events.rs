@@ -103,6 +103,7 @@ const fn stop_cause(cause: StopCause) -> &'static str {
         StopCause::Drain => "for a drain",
         StopCause::Update => "for a new revision",
         StopCause::Restart => "for a restart",
+        StopCause::Shutdown => "for a shutdown of its host or agent",
     }
 }
 

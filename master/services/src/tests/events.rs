@@ -120,6 +120,41 @@ fn failures_are_told_apart_and_counted_once() {
 }
 
 #[test]
+fn a_stop_by_the_host_is_no_failure() {
+    let shutdown = |it: &mut World| it.send_status(TaskState::Killed, "status 0", |_| ());
+    let mut world = deployed(&json!({"instances": 1}));
+    let stop = "stopped: for a shutdown of its host or agent: status 0";
+    assert_eq!(world.logged(shutdown), [stop, "started: revision 1 on agent c-S0"]);
+    assert_eq!(world.restart_count(), 0);
+
+    let mut world = World::at_level(level::HOST_SHUTDOWNS - 1, &[""]);
+    world.deploy(&json!({"instances": 1}));
+    assert_eq!(world.logged(shutdown)[0], "failed: status 0");
+    assert_eq!(world.restart_count(), 1);
+}
+
+#[test]
+fn a_kill_counts_once_its_late_status_shows_a_failure() {
+    for (healthy, event, count) in [(None, "stopped", 0), (Some(false), "unhealthy", 1)] {
+        let mut world = deployed(&json!({"instances": 1}));
+        let task = world.state.live_tasks(world.state.service("db").unwrap())[&0].clone();
+        world
+            .logged(|it| it.send_status(TaskState::Killed, "", |it| it.state = TaskState::Running));
+        let (latest, reason) = (TaskState::Killed, StatusReason::Reconciliation);
+        let mut status =
+            master_status(task.task_id.clone(), latest, reason, "why".into(), world.now);
+        (status.source, status.reason, status.healthy) = (StatusSource::Executor, None, healthy);
+        let updates =
+            vec![StatusUpdate { framework_id: task.framework_id.clone(), status, latest }];
+        let update =
+            CommandKind::UpdateTasks { agent_id: task.agent_id, updates, exited: Vec::new() };
+        let lines = world.logged(|it| it.apply(update));
+        assert!(lines[0].starts_with(event), "{lines:#?}");
+        assert_eq!(world.restart_count(), count);
+    }
+}
+
+#[test]
 fn restarts_in_place_count_even_if_statuses_were_dropped() {
     let mut world = deployed(&json!({"instances": 1}));
     for count in [1, 4] {

@@ -162,6 +162,8 @@ pub const HEALING: u32 = SELF_MANAGEMENT;
 pub const VOLUME_RECORDS: u32 = 18;
 /// The reports of timers, and the announcement of new addresses.
 pub const CLIENT_RECORDS: u32 = VOLUME_RECORDS;
+/// The record of healing lists the recent power cycles.
+pub const CYCLE_COUNTS: u32 = VOLUME_RECORDS;
 /// The principals of the credentials files get their secrets from the cluster.
 pub const ROTATED_SECRETS: u32 = VOLUME_RECORDS;
 /// Masters record that those of another incarnation have the agents (`agents/rivals.rs`).
@@ -170,3 +172,5 @@ pub const RIVAL_STATUS: u32 = VOLUME_RECORDS;
 /// MOUNT disk of all agents (`placement/disks.rs`). A declared volume whose CREATE fails leaves no
 /// reservation (`desired/failures.rs`).
 pub const REAL_DISKS: u32 = VOLUME_RECORDS;
+/// An instance that its host has stopped, as at a shutdown, has not failed.
+pub const HOST_SHUTDOWNS: u32 = VOLUME_RECORDS;

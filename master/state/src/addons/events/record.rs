@@ -99,6 +99,8 @@ pub enum StopCause {
     Drain,
     Update,
     Restart,
+    /// The task was stopped on its host, without a request of the masters.
+    Shutdown,
 }
 
 /// The way in which a task ended without being asked to.

@@ -16,6 +16,14 @@ fn has_final_status(task: &Task) -> bool {
     task.is_ended() && task.status().is_some_and(|it| it.state.is_terminal())
 }
 
+/// Returns whether a task that no master has killed was stopped on its host, as far as its status
+/// tells yet. The only other reason for which a supervisor kills an instance is its health check.
+fn may_be_shutdown(task: &Task) -> bool {
+    let last = task.status().filter(|it| it.state.is_terminal());
+    task.state == TaskState::Killed
+        && last.is_none_or(|it| it.source == StatusSource::Executor && it.healthy != Some(false))
+}
+
 /// Returns the message of a task's status, as a code if a master wrote it.
 fn message_of(task: &Task) -> Option<Message> {
     let row = task.row();
@@ -118,13 +126,25 @@ impl State {
         if self.level >= level::MEMBER_KEYS {
             kinds.extend(membership_events(old, new));
         }
+        let knows_shutdowns = self.level >= level::HOST_SHUTDOWNS;
+        let [was_failure, is_failure] = [old, new].map(|it| {
+            it.is_ended() && it.kill.is_none() && !(knows_shutdowns && may_be_shutdown(it))
+        });
+        // The final status can show a failure after the next task has been launched.
+        let is_late = old.is_ended() && self.live_task(service, index).is_some();
         let Some(instance) = self.instance_log(&name, index) else { return };
         instance.stop = cause.or(instance.stop);
-        instance.failed |= new.is_ended() && !old.is_ended() && new.kill.is_none();
+        match (is_failure && !was_failure, is_late) {
+            (true, true) => instance.restarts = instance.restarts.saturating_add(1),
+            (true, false) => instance.failed = true,
+            (false, _) => {}
+        }
         let Some(status) = new.status() else { return };
         if has_final_status(new) && !has_final_status(old) {
             kinds.push(if new.kill.is_some() {
                 EventKind::Stopped(instance.stop, message_of(new))
+            } else if !is_failure {
+                EventKind::Stopped(Some(StopCause::Shutdown), message_of(new))
             } else {
                 let failure = failure(status.state, status.reason, status.healthy);
                 EventKind::Failed(failure, message_of(new))
