@@ -24,7 +24,7 @@ use tracing::warn;
 
 use super::job::Job;
 use super::space::{Scratch, Space};
-use super::target::Target;
+use super::target::{Place, Target, squash_advice};
 use super::{fail, keys};
 use crate::exec::helper::{Tool, null};
 use crate::exec::system::process;
@@ -250,6 +250,9 @@ impl<'a> Restic<'a> {
         if log.has_damage && *repository == self.job.work.repository {
             self.job.note_damage();
         }
+        let is_denied = matches!(self.target.place, Place::Directory { .. })
+            && cause.contains("permission denied");
+        let advice = if is_denied { squash_advice() } else { "" };
         let (kind, message) = match status.code() {
             Some(3) => (ErrorKind::Other, format!("restic could not process every file: {cause}")),
             Some(10) => (ErrorKind::NotFound, format!("there is no repository at {repository}")),
@@ -270,7 +273,7 @@ impl<'a> Restic<'a> {
             ),
             _ => (
                 if log.has_damage { ErrorKind::InvalidData } else { ErrorKind::Other },
-                format!("restic failed on {repository} ({status}): {cause}"),
+                format!("restic failed on {repository} ({status}): {cause}{advice}"),
             ),
         };
         io::Error::new(kind, message)

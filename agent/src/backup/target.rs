@@ -148,9 +148,21 @@ async fn unless_stalled<T: Send + 'static>(
     let (sender, result) = oneshot::channel();
     spawn(move || drop(sender.send(work())))?;
     match tokio::time::timeout(timeout, result).await {
+        Ok(Ok(Err(error))) if error.kind() == ErrorKind::PermissionDenied => {
+            fail(format!("{error}{}", squash_advice()))
+        }
         Ok(Ok(result)) => result,
         _ => fail(format!("its file system did not answer within {timeout:?}")),
     }
+}
+
+/// Returns the end of a message about a directory that denies access. Only a server denies it to
+/// root.
+pub(super) fn squash_advice() -> &'static str {
+    if !rustix::process::geteuid().is_root() {
+        return "";
+    }
+    "; if NFS exports it with root_squash, run `chown -R nobody:` on that directory on the server"
 }
 
 /// Resolves the links in a path, whose end need not exist, and checks it against `--backup-dirs`.

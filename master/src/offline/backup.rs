@@ -12,6 +12,7 @@ use serde::Serialize;
 use thiserror::Error;
 
 use super::keys::{Comparison, Keys};
+use super::owner::as_owner;
 use crate::config::Address;
 use crate::machine::Replica;
 use crate::state::State;
@@ -109,7 +110,7 @@ impl Backup {
     /// Fails if the file is unreadable or corrupt.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
         let corrupt = |source| BackupError::Corrupt { path: path.to_owned(), source };
-        let file = File::open(path)
+        let file = as_owner(path, |it| File::open(it))
             .map_err(|source| BackupError::File { path: path.to_owned(), source })?;
         let archive = Archive::read(BufReader::new(file)).map_err(corrupt)?;
         match archive.to_machine::<Replica>() {

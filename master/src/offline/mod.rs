@@ -5,11 +5,13 @@
 //! - `dump.rs`: prints the log, the state and the audit log as JSON
 //! - `guards.rs`: the records that keep a restore from going wrong
 //! - `keys/`: compares a backup with the keys of a host and of saved files
+//! - `owner.rs`: reads files on storage that is closed to root
 //! - `rehearsal.rs`: starts a restored master without a network
 
 pub mod backup;
 pub mod dump;
 pub mod guards;
 pub mod keys;
+pub mod owner;
 pub mod recovery;
 pub mod rehearsal;

@@ -55,7 +55,13 @@ pub(crate) async fn run(handle: Handle, config: Arc<Config>, report: Arc<Mutex<S
                 interval.saturating_sub(age(saved_at).unwrap_or_default()).min(RETRY_DELAY)
             }
             Err(error) => {
-                fail(error.to_string());
+                let uid = rustix::process::geteuid().as_raw();
+                fail(match error.kind() {
+                    io::ErrorKind::PermissionDenied => format!(
+                        "{error}; run `chown -R {uid}` on that directory, with NFS on the server"
+                    ),
+                    _ => error.to_string(),
+                });
                 RETRY_DELAY.min(interval)
             }
         };

@@ -2,6 +2,7 @@
 //! agents that are ahead of it lose no data.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,8 @@ use chaos::cluster::Member;
 use serde_json::{Value, json};
 
 use crate::support::harness::{
-    DEADLINE, DevCluster, ROLE, assert_success, holdfast, reserved, stderr_of, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, free_port, holdfast, reserved, stderr_of, volume,
+    without_holdfast_env,
 };
 use crate::support::load::{applied_load_calls, load};
 use crate::support::wait;
@@ -269,4 +271,37 @@ async fn restore_rejects_invalid_files_and_used_directories() {
         json!(bytes.len()),
         "the backup was modified"
     );
+}
+
+/// Without these two capabilities, root is denied another user's files, as under `root_squash`.
+#[test]
+#[ignore = "system: needs root"]
+fn root_reads_backups_that_only_their_owner_may() {
+    test_support::require::root();
+    let (dev, share) = (DevCluster::start(1, 0), tempfile::tempdir().unwrap());
+    let (folder, file) = (share.path().join("1"), share.path().join("1/a.snap"));
+    fs::create_dir(&folder).unwrap();
+    fs::copy(save_backup(&dev), &file).unwrap();
+    for (path, mode) in [(&*file, 0o600), (&folder, 0o700), (share.path(), 0o700)] {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        // No user of this host has that id.
+        std::os::unix::fs::chown(path, Some(54_321), Some(54_321)).unwrap();
+    }
+    let squashed = |arguments: &[&str]| {
+        let mut setpriv = std::process::Command::new("setpriv");
+        setpriv.args(
+            ["--bounding-set", "--inh-caps"]
+                .map(|it| format!("{it}=-dac_override,-dac_read_search")),
+        );
+        without_holdfast_env(&mut setpriv).args(arguments).output().unwrap()
+    };
+    let (program, file) = (env!("CARGO_BIN_EXE_holdfast"), file.to_str().unwrap());
+    assert!(stderr_of(&squashed(&["cat", file])).contains("Permission denied"));
+    assert_success(&squashed(&[program, "snapshot", "verify", file]));
+    let (share, work_dir) = (share.path().to_str().unwrap(), dev.dir().join("restored"));
+    let peers = format!("--peers=1=127.0.0.1:{}", free_port());
+    let flags = ["--id=1", &peers, "--work-dir", work_dir.to_str().unwrap()];
+    assert_success(&holdfast(&["dev", "stop", &format!("--dir={}", dev.dir().display())]));
+    assert_success(&squashed(&[&[program, "snapshot", "restore", share], &flags[..]].concat()));
+    assert!(work_dir.join("raft-log.redb").exists());
 }

@@ -14,6 +14,7 @@ use thiserror::Error;
 use tls::join::{Authorities, Issuer, SigningRequest, Subject, generate_key};
 
 use super::guards;
+use super::owner::as_owner;
 use crate::authorities::rotation::Rotation;
 use crate::authorities::store::{self, ROTATION};
 use crate::config::Flags;
@@ -68,7 +69,8 @@ impl Keys {
     /// Fails if the file or any key in it is unusable. No error quotes the file.
     pub fn read(path: &Path) -> Result<(Self, Option<MasterFiles>), String> {
         const EXPECTED: &str = "expected the output of `holdfast snapshot keys`";
-        let text = input::read_file(path).map_err(|it| format!("{it}; {EXPECTED}"))?;
+        let text = as_owner(path, |it| input::read_file(it));
+        let text = text.map_err(|it| format!("{it}; {EXPECTED}"))?;
         let keys = Self { source: path.display().to_string(), ..Self::default() };
         if !input::trim(&text).starts_with('{') {
             Keyring::parse(&text)

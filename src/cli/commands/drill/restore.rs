@@ -12,6 +12,7 @@ use std::time::UNIX_EPOCH;
 use clap::Args;
 use master::offline::backup::Summary;
 use master::offline::keys::{Comparison, Keys, Mismatch};
+use master::offline::owner::as_owner;
 use master::offline::rehearsal::{RehearsalError, rehearse};
 use serde_json::{Value, json};
 
@@ -136,7 +137,8 @@ impl Report {
     /// Returns the Unix time of the backup. For one of an earlier release, the file's time is used.
     fn time(&self) -> Option<u64> {
         let (file, summary) = self.backup.as_ref()?;
-        let modified = || file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
+        let modified = || as_owner(file, |it| it.metadata()?.modified()).ok();
+        let modified = || modified()?.duration_since(UNIX_EPOCH).ok();
         summary.saved_at.or_else(|| modified().map(|it| it.as_secs()))
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use master::offline::backup::{Backup, BackupError, Summary};
+use master::offline::owner::as_owner;
 
 use super::{read, refused};
 use crate::exit::{self, Failure};
@@ -47,7 +48,7 @@ pub(super) fn find(
     };
     let read = |path: &Path| read(path).map_err(|it| Cause::Backup.of(it));
     let mut found = Vec::new();
-    if !source.is_dir() {
+    if !as_owner(source, Path::metadata).is_ok_and(|it| it.is_dir()) {
         // It is read only once, because it may be a pipe.
         let backup = read(source)?;
         newest(vec![((), backup.summary())], is_own).map_err(failed)?;
@@ -73,16 +74,15 @@ pub(super) fn find(
 
 fn files(directory: &Path, depth: u8) -> std::io::Result<Vec<PathBuf>> {
     let mut all = Vec::new();
-    for entry in directory.read_dir()? {
-        let entry = entry?;
+    for entry in as_owner(directory, |it| it.read_dir()?.collect::<std::io::Result<Vec<_>>>())? {
         let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
         if name.starts_with('.') || name == "lost+found" {
             continue;
         }
-        if !path.is_dir() {
-            all.extend(path.is_file().then_some(path));
-        } else if depth > 0 {
-            all.extend(files(&path, depth - 1)?);
+        match as_owner(&path, Path::metadata) {
+            Ok(found) if found.is_dir() && depth > 0 => all.extend(files(&path, depth - 1)?),
+            Ok(found) if found.is_file() => all.push(path),
+            Ok(_) | Err(_) => {}
         }
     }
     all.sort();
