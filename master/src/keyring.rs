@@ -264,8 +264,24 @@ fn read_durable(
     Ok(keys)
 }
 
+/// The file may well have the right keys, so the remedy must not overwrite it.
+fn wrong_owner(path: &Path, error: &io::Error) -> String {
+    let (path, uid) = (path.display(), uzers::get_effective_uid());
+    let name = uzers::get_effective_username().and_then(|it| it.into_string().ok());
+    let user = name.unwrap_or_else(|| uid.to_string());
+    format!(
+        "--secrets-key {path}: {error}; the master's user must own it, so run on its host: chown \
+         {user}: {path}"
+    )
+}
+
 fn read(path: &Path) -> Result<Vec<Key>, String> {
-    let text = input::read_file(path).map_err(|error| error.to_string());
+    let text = match input::read_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            return Err(wrong_owner(path, &error));
+        }
+        text => text.map_err(|error| error.to_string()),
+    };
     text.and_then(|text| parse(&text)).map_err(|reason| {
         let (copy, path) = (copy_path(path), path.display());
         let mut text = format!("--secrets-key {path}: {reason}; copy the cluster's key file there");
@@ -337,6 +353,19 @@ mod tests {
             read_durable(file.path(), &synced, || Ok(())).unwrap();
             read_durable(file.path(), &synced, failing).unwrap();
         }
+    }
+
+    #[test]
+    fn an_unreadable_file_needs_its_owner_changed_and_no_other_keys() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o0)).unwrap();
+        let denied = std::thread::spawn(move || {
+            // This changes only the thread, and fails unless it is root.
+            let _root = rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(54_321));
+            (read(file.path()).err().unwrap(), file)
+        });
+        let (error, _file) = denied.join().unwrap();
+        assert!(error.contains("run on its host: chown ") && !error.contains("cp "), "{error}");
     }
 
     #[tokio::test]
