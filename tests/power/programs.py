@@ -95,8 +95,14 @@ class Ipmi(Program):
 
     def test_a_wrong_password_is_a_failure(self) -> None:
         self.write("power.conf", self.line.replace(PASSWORD, "another secret"))
-        self.expect(self.start(), 1, "did not see .* off")
+        self.expect(self.start(), 1, "did not see .* off.* refused the login")
         self.assertEqual(self.controller.requests, [])
+
+    def test_a_slow_controller_gets_most_of_the_cycle_timeout(self) -> None:
+        self.mock("fence_ipmilan", "grep -E '^(power_timeout|action)=' | xargs >> calls")
+        self.write("power.conf", self.controller.line(HOST, ""))
+        self.expect(self.start(), 0, "^$")
+        self.assertEqual(self.calls(), "power_timeout=80 action=off\naction=on\n")
 
     def test_a_silent_controller_is_a_failure(self) -> None:
         self.controller.sessionless_data = lambda *_: None
@@ -154,6 +160,7 @@ class Cloud(Program):
         self.expect(self.start(), 0, "^$")
         self.assertEqual(self.verbs(), ["stop", *["describe"] * 4, "start"])
         self.assertEqual(self.calls().count("i-example1"), 6)
+        self.assertIn("stop-instances --force --skip-os-shutdown", self.calls())
 
     def test_a_failed_stop_is_undone(self) -> None:
         self.answer(stop=["1 timed out"])
