@@ -128,10 +128,19 @@ enum Command {
     Top(top::Top),
     /// Check masters, disks, clocks and agents, and suggest fixes
     #[command(after_help = "Example: holdfast doctor")]
-    Doctor,
+    Doctor {
+        /// Repeat the checks for up to this time, until they find no problem and no warning
+        #[arg(long, value_name = "DURATION", value_parser = mutation::duration)]
+        wait: Option<std::time::Duration>,
+    },
     /// Cycle a lost machine's power, and start its instances elsewhere
     #[command(after_help = "Example: holdfast heal --cycle /etc/holdfast/power-cycle --dry-run")]
     Heal(commands::heal::Heal),
+    /// Report a timer's runs, or retire one that no longer runs
+    Timer {
+        #[command(subcommand)]
+        command: commands::timers::Command,
+    },
     /// Deploy, inspect, restore and recover services; read their logs
     Service {
         #[command(subcommand)]
@@ -428,8 +437,9 @@ async fn dispatch(
         Command::Drill { command } => {
             commands::drill::run(client, output, principal, command).await
         }
-        Command::Doctor => doctor::run(client, output).await,
+        Command::Doctor { wait } => doctor::run(client, output, wait.unwrap_or_default()).await,
         Command::Heal(heal) => Box::pin(heal.run(client, output)).await,
+        Command::Timer { command } => commands::timers::run(client, output, command).await,
         Command::Principal { command } => principal::run(client, output, command, matches).await,
         Command::Team { command } => team::run(client, output, command).await,
         Command::Secret { command } => secret::run(client, output, command).await,

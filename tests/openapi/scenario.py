@@ -232,7 +232,7 @@ def main():
     secured |= {"get_agent_settings", "list_shared_settings", "change_shared_settings"}
     secured |= {"create_master_token", "join_master", "advance_join", "export_keys"}
     secured |= {"get_ca", "rotate_ca", "issue_certificate"}
-    secured |= {"announce_addresses", "report_timer"}
+    secured |= {"announce_addresses", "report_timer", "report_timer_run", "retire_timers"}
     for name, operation in OPERATIONS.items():
         if operation.method.upper() == "GET" and name not in succeeded | secured:
             for path in path_values(operation):

@@ -148,6 +148,10 @@ pub enum Kind {
     HealingLostWrites,
     /// An operator has paused `holdfast heal`.
     HealingPaused,
+    /// `holdfast heal` has cycled the power of one machine several times within a week.
+    RepeatedPowerCycles,
+    /// A timer has not succeeded for too long, or can no longer connect.
+    TimerStopped,
     /// The trash keeps an old copy of a volume, because the current one cannot be used.
     OldCopyKept,
     /// A machine has less CPU, memory or disk than is reserved or in use.
@@ -168,6 +172,8 @@ pub enum Kind {
     AgentDeactivated,
     /// A disk is mounted read-only under a writable volume.
     AgentDiskReadOnly,
+    /// An agent runs an earlier release than the leader.
+    AgentOutdated,
 }
 
 /// The part of the cluster that a finding is about.

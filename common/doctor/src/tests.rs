@@ -218,6 +218,23 @@ fn healing() {
         let change = diagnostics(&json!({"healing": {"losses": ["recover db-0"]}}));
         check(change, Warning, Kind::HealingLostWrites, text);
     }
+    let healing = json!({"losses": [], "repeated_cycles": {"c-S1": 2}});
+    let change = diagnostics(&json!({"healing": healing, "hostnames": {"c-S1": "h1"}}));
+    check(change, Warning, Kind::RepeatedPowerCycles, "S1 (h1) has needed 2 power cycles");
+}
+
+#[test]
+fn timers() {
+    for (succeeded_at, cut_off, text) in [
+        (None, false, "holdfast-heal on h1 has never succeeded"),
+        (Some(0), false, "has not succeeded for"),
+        (Some(0), false, "`holdfast timer retire healer --host h1`"),
+        (Some(0), true, "`holdfast principal rotate healer --file heal.toml`"),
+    ] {
+        let timer = json!({"principal": "healer", "unit": "holdfast-heal", "file": "heal.toml",
+            "host": "h1", "problem": "is behind", "cut_off": cut_off, "succeeded_at": succeeded_at});
+        check(diagnostics(&json!({"stopped_timers": [timer]})), Warning, Kind::TimerStopped, text);
+    }
 }
 
 #[test]

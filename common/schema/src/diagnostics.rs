@@ -101,6 +101,9 @@ versioned! {
         /// The pause, refusal and losses of `holdfast heal`. Empty for a team.
         #[serde(default)]
         pub healing: crate::HealingReport,
+        /// The timers that are overdue or cut off. Empty for a team.
+        #[serde(default)]
+        pub stopped_timers: Vec<crate::TimerStatus>,
         /// The gone agents with volumes that have called this master in the last ten minutes.
         #[serde(default)]
         pub returned_agents: Vec<Remedy>,
@@ -142,7 +145,22 @@ versioned! {
         /// The disks that are mounted read-only under a writable volume, each under its agent's id.
         #[serde(default)]
         pub read_only_disks: Vec<Remedy>,
+        /// The connected agents that run an earlier release than the leader. Empty for a team.
+        #[serde(default)]
+        pub outdated_agents: Vec<OutdatedAgent>,
     }
+}
+
+/// An agent that has yet to be upgraded.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct OutdatedAgent {
+    /// Its id.
+    pub agent_id: String,
+    /// Its host name.
+    pub hostname: String,
+    /// Its release, such as `0.7.0` or `0.6.0 or earlier`.
+    pub release: String,
 }
 
 /// The leader's last refusal of an agent, since their last contact.

@@ -80,6 +80,7 @@ fn hostnames(state: &State, report: &Diagnostics) -> BTreeMap<String, String> {
     let disks = report.disks.iter().map(|it| &it.agent_id);
     let ids = disks.chain(report.failed_disks.iter().map(|it| &it.agent_id));
     let ids = ids.chain(report.read_only_disks.iter().map(|it| &it.subject));
+    let ids = ids.chain(report.healing.repeated_cycles.keys());
     let ids = ids.chain(&report.unreported_agents).map(String::as_str).chain(subjects);
     let agents = ids.filter_map(|id| state.agent(&AgentId::parse(id).ok()?));
     agents.map(|it| (it.id.to_string(), it.info.hostname.clone())).collect()

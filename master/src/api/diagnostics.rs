@@ -14,6 +14,8 @@ use crate::leader::View;
 use crate::leader::types::stalls::Stall;
 use crate::state::agents::tokens::RotationPhase;
 
+const OUTDATED_MAX: usize = 100;
+
 pub(crate) fn read(
     app: &App,
     view: &View,
@@ -35,6 +37,9 @@ pub(crate) fn read(
             |it| app.refused_agents.explain(view, app.config.identities.public.as_ref(), it);
         report.refused_agents = report.absences.iter().flatten().filter_map(explain).collect();
         report.pending_masters = crate::api::join::unstarted::report(app, &view.state);
+        report.outdated_agents = app.releases.outdated(&view.state);
+        report.outdated_agents.truncate(OUTDATED_MAX);
+        report.stopped_timers = crate::api::join::timers::stopped(app, view);
         report.services_down = app.services.counts.lock().down;
         let own = app.config.identities.public.as_ref().and_then(tls::Tls::leaf);
         let renewed = own.filter(|leaf| leaf.holder == tls::join::Holder::Master);

@@ -1,5 +1,5 @@
-//! The members, elections, drills and healing of the cluster. Every master exports them from its
-//! own state, so that their alerts do not depend on a leader.
+//! The members, elections, drills, healing and timers of the cluster. Every master exports them
+//! from its own state, so that their alerts do not depend on a leader.
 
 use resources::types::time::Timestamp;
 
@@ -38,6 +38,21 @@ pub(crate) fn samples(
         samples.extend(drills(state));
     }
     samples.extend(healing(view));
+    samples.extend(state.recent_power_cycles(view.wall).into_iter().filter_map(|(id, count)| {
+        let help = "The power cycles of a machine in the last week, without tests.";
+        let sample = Sample::gauge("master_healing_power_cycles", help, f64::from(count));
+        Some(
+            sample
+                .label("agent", id.to_string())
+                .label("host", state.agent(id)?.info.hostname.clone()),
+        )
+    }));
+    samples.extend(state.expected_timers().map(|it| {
+        let help = "The time by which a timer must succeed again.";
+        Sample::gauge("master_timer_overdue_timestamp_seconds", help, seconds(it.overdue_at()))
+            .label("host", it.host.clone())
+            .label("principal", it.principal.to_string())
+    }));
     samples
 }
 
@@ -55,9 +70,12 @@ fn healing(view: &View) -> [Sample; 4] {
     .map(|(name, help, value)| Sample::gauge(name, help, flag(value)))
 }
 
+fn seconds(at: Timestamp) -> f64 {
+    at.since(Timestamp::default()).as_secs_f64()
+}
+
 fn drills(state: &State) -> Vec<Sample> {
     let log = state.drill_log();
-    let seconds = |at: Timestamp| at.since(Timestamp::default()).as_secs_f64();
     let gauges = [
         (
             "master_drill_failed",

@@ -394,7 +394,7 @@ impl State {
                 Ok((Response::Done, Vec::new()))
             }
             CommandKind::Client(change) => {
-                self.change_clients(change);
+                self.change_clients(now.wall, change);
                 Ok((Response::Done, Vec::new()))
             }
             CommandKind::BindAgent { agent_id, principal } => {

@@ -51,7 +51,7 @@ impl Client {
 
     /// Tells the masters what this timer has saved. Until then, they list it as behind.
     async fn report_timer(&self, generation: u64) {
-        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let host = host_name();
         let known = [&self.learned.bare_addresses()[..], self.learned.announced()].concat();
         let masters = self.learned.has_members().then_some(known);
         let report = build!(ReportTimer { host, generation, masters });
@@ -99,6 +99,11 @@ impl Client {
         let folder = context::folder("XDG_CACHE_HOME", ".cache").filter(|_| self.is_secure())?;
         Some(folder.join("addresses.json"))
     }
+}
+
+/// Returns the name under which the masters know the timers of this host.
+pub(crate) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// Drops the members of a context that is replaced or removed.

@@ -18,7 +18,7 @@ pub(super) mod call;
 pub(super) mod context;
 pub(super) mod error;
 pub(super) mod key;
-pub(super) mod learned;
+pub(crate) mod learned;
 mod stale;
 pub(super) mod store;
 pub(super) mod target;

@@ -59,7 +59,7 @@ pub(crate) enum Command {
     /// Write or update Prometheus' jobs, alert rules and CA from the running cluster
     #[command(after_help = "Example: holdfast context prometheus --out prometheus")]
     Prometheus(Export),
-    /// List the package's timers, with the repair for each that lacks an authority or address
+    /// List the package's timers, with their last success and the repair for those behind
     #[command(after_help = "Example: holdfast context timers")]
     Timers,
     /// Save the contexts in a file, replacing those with the same names
@@ -114,7 +114,7 @@ pub(crate) async fn run(
             update(&file, name_or_current(&file, name.as_ref().or(selected))?, matches)
         }
         Command::Prometheus(export) => export.run(client, output).await,
-        Command::Timers => timers::run(client, output).await,
+        Command::Timers => timers::list(client, output).await,
         Command::Import { path } => save(&file, read_contexts(&path, &file)?),
         Command::Remove { name } => {
             file.context(&name, "context remove").map_err(usage)?;

@@ -15,7 +15,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
         "Reserve resources and manage volumes",
         &["reservation", "volume", "move", "apply", "operation", "explain", "purge"],
     ),
-    ("Monitor and diagnose", &["status", "top", "doctor", "heal", "events", "audit", "debug"]),
+    (
+        "Monitor and diagnose",
+        &["status", "top", "doctor", "heal", "timer", "events", "audit", "debug"],
+    ),
     ("Share a cluster", &["principal", "team", "auth", "role", "quota", "weight", "framework"]),
     ("Set up a cluster", &["dev", "init", "token", "join", "ca", "import"]),
     (

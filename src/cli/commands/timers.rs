@@ -1,19 +1,94 @@
-//! `holdfast context timers`, and the steps for timers that `ca rotate` and `server readdress`
-//! print.
+//! `holdfast timer report|retire` and `holdfast context timers`, and the steps for timers that
+//! `ca rotate` and `server readdress` print.
 
-use schema::{TimerStatus, routes};
+use clap::Subcommand;
+use master::state::command::level;
+use schema::{ReportTimerRun, RetireTimers, TimerChange, TimerStatus, build, routes};
+use serde_json::json;
 
-use crate::cli::client::Client;
+use super::heal::seconds;
+use crate::cli::client::learned::host_name;
+use crate::cli::client::{Client, decode};
 use crate::cli::listing::Listing;
-use crate::cli::output::{Output, cell, escape, print, row};
+use crate::cli::output::{Output, cell, escape, print, print_result, row, time};
 use crate::exit::Failure;
 
-pub(super) async fn run(client: &mut Client, output: Output) -> Result<(), Failure> {
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Let the masters expect this principal's timer to keep succeeding on this host
+    #[command(after_help = "Example: holdfast timer report --overdue-after 3h --succeeded")]
+    Report {
+        /// Time without a success after which `doctor` and an alert report the timer
+        #[arg(long, value_name = "DURATION", value_parser = seconds)]
+        overdue_after: u32,
+        /// Record that a run has succeeded just now
+        #[arg(long)]
+        succeeded: bool,
+    },
+    /// Stop expecting timers that you have disabled; `holdfast context timers` lists them
+    #[command(after_help = "Example: holdfast timer retire healer --host node1")]
+    Retire {
+        /// Principal of the timer [default: all timers on --host]
+        #[arg(value_name = "PRINCIPAL", required_unless_present = "host")]
+        name: Option<String>,
+        /// Host of the timer, as `uname -n` prints it there [default: all hosts]
+        #[arg(long, value_name = "NAME")]
+        host: Option<String>,
+    },
+}
+
+/// Runs the subcommand.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+) -> Result<(), Failure> {
+    // The units and playbooks of this release also run during the upgrade to it.
+    if client.get(routes::get_server()).await?.level < level::CLIENT_RECORDS {
+        let line = "the masters record no timers before `holdfast upgrade finish`";
+        return print_result(output, &json!({"changed": false}), line);
+    }
+    match command {
+        Command::Report { overdue_after, succeeded } => {
+            let changed = report_run(client, overdue_after, succeeded).await?.changed;
+            let what = if succeeded { "recorded a success of" } else { "the masters expect" };
+            let line = format!("{what} this timer on {}", host_name());
+            print_result(output, &json!({"changed": changed}), &line)
+        }
+        Command::Retire { name, host } => {
+            let of = name.as_ref().map(|it| format!(" of {it}")).unwrap_or_default();
+            let on = host.as_ref().map(|it| format!(" on {it}")).unwrap_or_default();
+            let call = routes::retire_timers(&build!(RetireTimers { principal: name, host }));
+            let TimerChange { changed, .. } = decode(client.execute(call.into()).await?)?.value;
+            let line = if changed {
+                format!("retired the timers{of}{on}; one that runs again is expected again")
+            } else {
+                format!("the masters know no timer{of}{on}; see: holdfast context timers")
+            };
+            print_result(output, &json!({"changed": changed}), &line)
+        }
+    }
+}
+
+/// Reports a run of the calling timer.
+pub(super) async fn report_run(
+    client: &mut Client,
+    overdue_after_seconds: u32,
+    succeeded: bool,
+) -> Result<TimerChange, Failure> {
+    let run = build!(ReportTimerRun { host: host_name(), overdue_after_seconds, succeeded });
+    Ok(decode(client.execute(routes::report_timer_run(&run).into()).await?)?.value)
+}
+
+pub(super) async fn list(client: &mut Client, output: Output) -> Result<(), Failure> {
     let all = client.get(routes::list_timers()).await?;
     let cells = |it: &TimerStatus| {
-        row![it.unit, it.principal, cell(&it.host), it.problem.as_deref().unwrap_or("up to date")]
+        let status = it.problem.as_deref().unwrap_or("up to date");
+        let status = if it.overdue && !it.cut_off { "is overdue" } else { status };
+        row![it.unit, it.principal, cell(&it.host), time::date(it.succeeded_at), status]
     };
-    let columns = "TIMER, PRINCIPAL, HOST, STATUS";
+    let columns = "TIMER, PRINCIPAL, HOST, LAST SUCCESS, STATUS";
     Listing::new(columns, all.iter().map(cells), all.json()).print(output)?;
     let steps = repairs(&all);
     if output.is_data() || steps.is_empty() { Ok(()) } else { print_steps(&steps) }

@@ -1,5 +1,6 @@
 //! An administrator who changes the shared settings, the principal of a framework and a secret of
-//! the credentials files, uses masters' tokens, and starts rotations of the authorities.
+//! the credentials files, uses masters' tokens, starts rotations of the authorities, and reports
+//! the successes of a timer.
 //!
 //! The API checks these changes against real files and credentials, so they go to the leader's
 //! handle. Each carries the number of its round.
@@ -13,8 +14,8 @@ use agent_protocol::account::Rights;
 use agent_protocol::settings::Overlay;
 use master::leader::{Leadership, Request};
 use master::state::values::{
-    Encrypted, PrincipalAction, PrincipalUpdate, RotationPhase, RotationStep, SharedFlags, Token,
-    TokenCommand, TokenKind, TokenUse,
+    ClientCommand, Encrypted, PrincipalAction, PrincipalUpdate, RotationPhase, RotationStep,
+    SharedFlags, TimerRun, Token, TokenCommand, TokenKind, TokenUse,
 };
 use master::state::{CommandKind, Rule, State};
 use parking_lot::Mutex;
@@ -30,6 +31,7 @@ use crate::nodes::master::{Masters, RunningMaster};
 const PRINCIPAL: &str = "web";
 /// A principal of the credentials files.
 const IN_FILE: &str = "operator";
+const TIMER_HOST: &str = "timer";
 const TIMEOUT: Duration = Duration::from_millis(700);
 const PAUSE: Duration = Duration::from_millis(150);
 
@@ -43,7 +45,7 @@ struct Register {
 
 /// The writes of each command of a round.
 #[derive(Debug, Default)]
-pub(crate) struct AdminObservations([Register; 7]);
+pub(crate) struct AdminObservations([Register; 8]);
 
 impl AdminObservations {
     /// Checks that no acknowledged change is lost, and that none is applied in part.
@@ -69,6 +71,11 @@ impl AdminObservations {
         let rotation = state.rotation_step().generation.checked_sub(1).map(|it| it.to_string());
         let rotated = state.accounts().rotated.0.get(&Principal::new(IN_FILE));
         let rotated = rotated.map(|it| it.digest.trim_start_matches(IN_FILE).to_owned());
+        let timer = state.expected_timer(&name, TIMER_HOST);
+        let timer = timer.and_then(|it| Some(it.overdue_at().since(it.succeeded_at()?)));
+        let timer = timer.map(|it| it.as_secs().to_string());
+        // A timer is listed only while its principal exists.
+        let timer = account.map(|_| (timer.as_ref(), &self.0[7]));
         for (found, writes) in [
             flags.agent.values().flatten().next(),
             user,
@@ -76,10 +83,11 @@ impl AdminObservations {
             rotated.as_ref(),
             rotation.as_ref(),
         ]
-        .iter()
+        .into_iter()
         .zip(&self.0)
+        .chain(timer)
         {
-            if *found != writes.acknowledged.as_ref()
+            if found != writes.acknowledged.as_ref()
                 && !found.is_some_and(|it| writes.unknown.contains(it))
             {
                 return Err(format!("the state has round {found:?} after {writes:?}"));
@@ -141,9 +149,16 @@ pub(crate) async fn run(shared: ClientContext, masters: Arc<Mutex<Masters>>) -> 
     let rounds = (0_u64..).take_while(|_| !shared.should_stop.load(Ordering::Relaxed));
     for round in rounds {
         let tokens = token_commands(round).map(|it| CommandKind::Token(it.into()));
+        let run = ClientCommand::Run(TimerRun {
+            principal: Principal::new(PRINCIPAL),
+            host: TIMER_HOST.to_owned(),
+            overdue_after: Duration::from_secs(round),
+            has_succeeded: true,
+        });
         let round = round.to_string();
         let rules = rules(&round).map(|it| CommandKind::SetRule(it.into()));
-        for (index, kind) in rules.into_iter().chain(tokens).enumerate() {
+        let all = rules.into_iter().chain(tokens).chain([CommandKind::Client(run.into())]);
+        for (index, kind) in all.enumerate() {
             let is_leading = |it: &&RunningMaster| {
                 let handle = it.master.handle();
                 matches!(handle.leadership(), Leadership::Leading { .. })

@@ -1,8 +1,8 @@
-//! Reports the refusals, failures, losses and pause of `holdfast heal`.
+//! Reports the refusals, failures, losses, pause and repeated power cycles of `holdfast heal`.
 
 use schema::rounded_duration;
 
-use super::{listed, manual};
+use super::{listed, manual, with_host};
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
 
@@ -31,5 +31,13 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
         let message = format!("healing {state}: {}", detail?);
         Some(Finding::new(severity, kind, Subject::Agents, message, manual(advice)))
     });
-    findings.collect()
+    let repeated = found.repeated_cycles.iter().map(|(id, count)| {
+        let agent = with_host(&survey.diagnostics, id);
+        let message = format!("agent {agent} has needed {count} power cycles within a week");
+        let advice = "check the machine's memory, power supply and kernel log, or drain it; after \
+                      the repair, `holdfast heal --resume` resets the count";
+        let subject = Subject::Agent(id.clone());
+        Finding::new(Severity::Warning, Kind::RepeatedPowerCycles, subject, message, manual(advice))
+    });
+    findings.chain(repeated).collect()
 }

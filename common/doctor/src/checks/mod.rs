@@ -5,7 +5,7 @@
 //! - `damage.rs`: damaged files of running masters
 //! - `space.rs`: full disks that stop the calls that add data
 //! - `rivals.rs`: the masters of another incarnation
-//! - `upgrades.rs`: an unfinished upgrade
+//! - `upgrades.rs`: an unfinished upgrade, and agents on an earlier release
 //! - `progress.rs`: stalled masters, and a leader that does not commit
 //! - `fitness.rs`: whether each master could lead
 //! - `certificates.rs`: the certificates of masters and agents
@@ -15,7 +15,8 @@
 //! - `alarms.rs`: the masters' alarms, unfinished restores, and masters that went back in time
 //! - `drills.rs`: failed and overdue drills
 //! - `absences.rs`: agents that do not serve, or that the leader refuses
-//! - `healing.rs`: the refusals, failures and losses of `holdfast heal`
+//! - `healing.rs`: the refusals, failures, losses and repeated cycles of `holdfast heal`
+//! - `timers.rs`: timers that have stopped succeeding
 //! - `agents.rs`: agents, their disks and their drains
 //! - `hardware.rs`: machines that have less than is reserved
 //! - `returns.rs`: gone agents that have started again
@@ -47,6 +48,7 @@ mod services;
 mod settings;
 mod space;
 mod teams;
+mod timers;
 mod upgrades;
 mod volumes;
 
@@ -71,6 +73,7 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(reach::all(survey));
     findings.extend(masters::all(survey));
     findings.extend(upgrades::unfinished(survey));
+    findings.extend(upgrades::outdated(&survey.diagnostics.outdated_agents));
     findings.extend(certificates::all(survey, now));
     findings.extend(fitness::all(survey));
     findings.extend(secrets::all(survey));
@@ -79,6 +82,7 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(drills::all(survey));
     findings.extend(absences::all(survey, now));
     findings.extend(healing::all(survey, now));
+    findings.extend(survey.diagnostics.stopped_timers.iter().map(|it| timers::stopped(it, now)));
     findings.extend(agents::all(survey));
     findings.extend(survey.diagnostics.shortfalls.iter().map(hardware::shortfall));
     findings.extend(survey.diagnostics.returned_agents.iter().map(returns::finding));

@@ -20,6 +20,9 @@ pub struct HealRequest {
     /// The services to recover, each with the greatest age of its proven backup, in seconds.
     #[serde(default)]
     pub recover: BTreeMap<String, u32>,
+    /// The number of power cycles within a week after which a machine is left alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_cycles: Option<u32>,
     /// The id of a drained agent whose power cycle is to be tested instead.
     pub test: Option<String>,
     /// The result of the step that the last response asked for.
@@ -101,4 +104,7 @@ pub struct HealingReport {
     pub failed: Option<String>,
     /// The recoveries that have given up writes, until they are dismissed.
     pub losses: Vec<String>,
+    /// The number of power cycles in the last week, by the id of each agent that has had several.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub repeated_cycles: BTreeMap<String, u32>,
 }

@@ -228,6 +228,12 @@ routes! {
         /// Report the settings that a timer has saved
         ReportTimer: POST "/api/v1/timers", ReadWrite, Leader,
             report_timer(body: ReportTimer) -> Empty.errors(&[409, 504]);
+        /// Report the start or the success of a timer's run
+        ReportTimerRun: POST "/api/v1/timers/runs", ReadWrite, Leader,
+            report_timer_run(body: ReportTimerRun) -> TimerChange.errors(&[409, 504]);
+        /// Forget timers that no longer run
+        RetireTimers: POST "/api/v1/timers/retire", ReadWrite, Leader,
+            retire_timers(body: RetireTimers) -> TimerChange.errors(&[504]);
         /// Renew an agent's certificate
         RenewCertificate: POST "/api/v1/join/renew", Open, Leader,
             renew_certificate(body: RenewCertificate) -> CertificateChain.errors(&[409]);

@@ -1,4 +1,4 @@
-//! The settings that a client keeps current, and the timers that have not done so.
+//! The settings that a client keeps current, and the reports of timers.
 
 use std::collections::BTreeMap;
 
@@ -34,8 +34,40 @@ pub struct ReportTimer {
     pub masters: Option<Vec<String>>,
 }
 
-/// A timer of the package on one host.
+/// The start or end of a timer's run. From the first, the masters expect it to keep succeeding.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ReportTimerRun {
+    /// The name of its host, in at most 64 bytes.
+    pub host: String,
+    /// The time without a success after which it counts as stopped.
+    pub overdue_after_seconds: u32,
+    /// Whether the run has ended with a success.
+    pub succeeded: bool,
+}
+
+/// Selects timers that no longer run. At least one of the keys is required.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RetireTimers {
+    /// Their principal.
+    pub principal: Option<String>,
+    /// The name of their host.
+    pub host: Option<String>,
+}
+
+/// The result of reporting a run, or of retiring timers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct TimerChange {
+    /// Whether the masters' records have changed.
+    pub changed: bool,
+}
+
+/// A timer of the package on one host.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct TimerStatus {
     /// The principal as which it runs.
@@ -44,12 +76,17 @@ pub struct TimerStatus {
     pub unit: String,
     /// The name of its context's file in `/etc/holdfast`.
     pub file: String,
-    /// Null if no host has reported with the principal's current secret.
+    /// Null if the masters know no host on which it runs.
     pub host: Option<String>,
     /// The reason that it has not caught up, or null.
     pub problem: Option<String>,
     /// Whether it can no longer connect, and needs a new file.
     pub cut_off: bool,
+    /// The Unix time of its last success. Drills have their own results instead.
+    pub succeeded_at: Option<f64>,
+    /// Whether it has not succeeded for longer than its unit allows.
+    #[serde(default)]
+    pub overdue: bool,
 }
 
 /// A request to tell clients the masters' next addresses.

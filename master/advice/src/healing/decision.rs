@@ -35,6 +35,8 @@ pub(super) struct Machine<'a> {
     pub(super) hold: Option<Hold>,
     /// The power cycle of this absence or test, or another that is still running.
     pub(super) cycle: Option<&'a Cycle>,
+    /// The number of its power cycles in the last week.
+    pub(super) recent_cycles: u32,
     /// The advised ways to start its instances elsewhere.
     pub(super) rescues: Vec<Rescue>,
     /// The number of volumes that only it has, without those of rescued instances.
@@ -134,6 +136,13 @@ impl Machine<'_> {
         }
         let Some(cycle) = self.cycle else {
             self.check_cluster()?;
+            if let Some(limit) = request.max_cycles.filter(|it| self.recent_cycles >= *it) {
+                let text = format!(
+                    "{host} has reached --max-cycles {limit} within a week, and is left alone; \
+                     repair it, and run `holdfast heal --resume`"
+                );
+                return Ok(Decision::Stop(Refused, text));
+            }
             self.check_silent(request)?;
             return Ok(Decision::Claim);
         };
@@ -292,6 +301,7 @@ mod tests {
                 master: None,
                 hold: None,
                 cycle: None,
+                recent_cycles: 3,
                 rescues: vec![Rescue { service, index: 0, loses: Loss::Writes, backup_age }],
                 only_copies: 1,
                 agent_timeout: seconds(75),
@@ -348,6 +358,18 @@ mod tests {
                 (|it, _, _| it.rescues.clear(), "volumes that wait for it: 1"),
             ],
         );
+    }
+
+    #[test]
+    fn the_limit_stops_the_next_cycle_but_not_the_rescue_after_the_last() {
+        let before: [(Change, &str); 3] = [
+            (|_, it, _| it.max_cycles = None, "Claim"),
+            (|_, it, _| it.max_cycles = Some(4), "Claim"),
+            (|_, it, _| it.max_cycles = Some(3), "left alone"),
+        ];
+        check(false, None, &before);
+        check(true, None, &[(|_, it, _| it.max_cycles = Some(3), "Rescue")]);
+        check(false, Some("S0"), &[(|_, it, _| it.max_cycles = Some(3), "Claim")]);
     }
 
     #[test]

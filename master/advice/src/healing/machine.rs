@@ -80,6 +80,7 @@ pub(super) fn gather<'a>(
         master: master_on([&agent.info.hostname, &agent.info.host], masters),
         hold: (view.wall < state.healing().paused_until).then_some(Hold::Paused).or(is_restoring),
         cycle,
+        recent_cycles: state.recent_power_cycles(view.wall).remove(&agent.id).unwrap_or_default(),
         rescues: if cycle.is_some() { rescues(adviser, agent) } else { Vec::new() },
         only_copies: only_copies.len(),
         agent_timeout: view.agent_timeout,

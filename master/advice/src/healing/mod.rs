@@ -29,7 +29,12 @@ const REASON_BYTES_MAX: usize = 1_000;
 pub(crate) fn report(view: &View) -> HealingReport {
     let (record, text) = (view.state.healing(), |it| view.state.healing_verdict(it));
     let pause = Some(record.paused_until).filter(|it| *it > view.wall);
+    let counts = view.state.recent_power_cycles(view.wall).into_iter();
     build!(HealingReport {
+        repeated_cycles: counts
+            .filter(|it| it.1 > 1)
+            .map(|(id, it)| (id.to_string(), it))
+            .collect(),
         paused_until: pause.map(|it| it.since(Timestamp::default()).as_secs_f64()),
         refused: text(VerdictKind::Refused).map(str::to_owned),
         failed: text(VerdictKind::Failed).map(str::to_owned),

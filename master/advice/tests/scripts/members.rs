@@ -298,6 +298,25 @@ fn racing_healers_get_one_cycle_and_one_rescue() {
 }
 
 #[test]
+fn a_power_cycle_counts_for_a_week_or_until_a_resume() {
+    use master_leader::state::command::healing::HealCommand::{Claim, Resume};
+    use master_leader::state::healing::CYCLE_WINDOW;
+
+    let mut world = database(5, &json!({}));
+    let counts = |world: &World, age: Duration| {
+        Vec::from_iter(world.state.recent_power_cycles(world.view().wall + age).into_values())
+    };
+    world.apply(CommandKind::MarkAway { agents: vec![(agent(1), world.now)], since: Vec::new() });
+    let claim = Claim { agent_id: agent(1), run: 1, timeout: Duration::ZERO, is_test: false };
+    world.apply(CommandKind::Heal(Box::new(claim)));
+    assert_eq!(counts(&world, CYCLE_WINDOW / 2), [1]);
+    assert!(counts(&world, CYCLE_WINDOW).is_empty());
+    assert!(world.report().healing.repeated_cycles.is_empty());
+    world.apply(CommandKind::Heal(Box::new(Resume)));
+    assert!(counts(&world, Duration::ZERO).is_empty());
+}
+
+#[test]
 fn a_failing_leave_names_the_way_to_skip_it() {
     let mut world = database(5, &json!({"members": {"join": "join", "leave": "leave"}}));
     world.database.error = Some("no quorum");

@@ -6,7 +6,8 @@
 //! - `promotion.rs`: makes that master a voter
 //! - `unstarted.rs`: joins whose process has never run
 //! - `ca.rs`: rotates the authorities, and issues the certificates of clients
-//! - `clients.rs`: the authorities and addresses that clients learn, and the reports of timers
+//! - `clients.rs`: the authorities and addresses that clients learn
+//! - `timers.rs`: the reports of timers
 //! - `issuer.rs`: the files of the intermediate authority, and the check of its certificates
 
 pub(crate) mod ca;
@@ -15,6 +16,7 @@ pub(crate) mod hosts;
 pub(crate) mod issuer;
 pub(crate) mod masters;
 pub(crate) mod promotion;
+pub(crate) mod timers;
 pub(crate) mod tokens;
 pub(crate) mod unstarted;
 

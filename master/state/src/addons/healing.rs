@@ -1,8 +1,9 @@
 //! The record of `holdfast heal`, which gives one absence one power cycle and each of its instances
 //! one rescue, however many timers run. Idempotency keys would expire during a long absence.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent_protocol::message::Registration;
 use resources::types::id::AgentId;
@@ -11,11 +12,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::agents::Agent;
 use crate::command::healing::{HealCommand, Verdict, VerdictKind};
-use crate::command::{Code, Rejection};
+use crate::command::{Code, Rejection, level};
 use crate::{Moment, State};
 
 /// Maximum number of losses that are kept. The audit log has all.
 const LOSSES_MAX: usize = 20;
+/// Maximum number of power cycles that are kept, of all agents together.
+pub const CYCLES_MAX: usize = 256;
+/// The time for which a power cycle counts against its machine.
+pub const CYCLE_WINDOW: Duration = Duration::from_hours(7 * 24);
 
 /// The replicated state of healing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +33,9 @@ pub struct Healing {
     pub verdict: Option<Verdict>,
     /// The recoveries that have given up writes, newest first.
     pub losses: Vec<String>,
+    /// The agent and the wall time of each power cycle that was no test, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    cycled: Vec<(AgentId, Timestamp)>,
 }
 
 /// One power cycle, and the steps after it.
@@ -104,6 +112,18 @@ impl State {
         holds.then_some(verdict.text.as_str())
     }
 
+    /// Returns the number of power cycles within [`CYCLE_WINDOW`], for each agent that has had one.
+    #[must_use]
+    pub fn recent_power_cycles(&self, wall: Timestamp) -> BTreeMap<&AgentId, u32> {
+        let mut counts = BTreeMap::new();
+        for (agent_id, at) in &self.healing().cycled {
+            if wall.since(*at) < CYCLE_WINDOW && self.agent(agent_id).is_some() {
+                *counts.entry(agent_id).or_default() += 1;
+            }
+        }
+        counts
+    }
+
     /// Returns the record after a command. The leader has decided on an earlier state, so a step
     /// is refused if another run, an operator or the agent has acted since.
     pub(crate) fn healing_after(
@@ -130,6 +150,10 @@ impl State {
                     || is_silent(agent) == *is_test
                 {
                     return Err(outdated(agent_id));
+                }
+                if !is_test && self.level >= level::CYCLE_COUNTS {
+                    next.cycled.insert(0, (agent_id.clone(), now.wall));
+                    next.cycled.truncate(CYCLES_MAX);
                 }
                 next.verdict = None;
                 next.cycle = Some(Cycle {

@@ -109,6 +109,7 @@ impl CommandKind {
             Self::Move(command) => command.is_request(),
             Self::Volume(command) => !matches!(command, super::VolumeCommand::NoteImport { .. }),
             Self::Backup(command) => command.is_request(),
+            Self::Client(command) => command.is_request(),
             Self::Drill(command) => !matches!(command.step, DrillStep::Renew | DrillStep::Expire),
             Self::RegisterAgent(_)
             | Self::Operate { .. }
@@ -119,7 +120,6 @@ impl CommandKind {
             | Self::ChangeMembers(_)
             | Self::DrillLog(_)
             | Self::Heal(_)
-            | Self::Client(_)
             | Self::Transact { .. }
             | Self::Declare { .. }
             | Self::Reconcile { .. }

@@ -1,11 +1,15 @@
 //! Tests of the timers' reports and of announced addresses.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use master_state::agents::tokens::{RotationPhase, RotationStep};
-use master_state::cluster::clients::{AddressChange, ClientCommand, TimerLag, TimerReport};
+use master_state::cluster::clients::{
+    AddressChange, ClientCommand, ExpectedTimer, TimerLag, TimerReport, TimerRun,
+};
 use master_state::{CommandKind, State, codec};
 use resources::types::id::{MasterId, Principal};
+use resources::types::time::Timestamp;
 
 use crate::lines::command;
 use crate::rig::Log;
@@ -68,4 +72,44 @@ fn reports_are_kept_by_host_until_the_secret_changes() {
     assert_eq!(hosts(&log), "cdefghbi");
     log.apply(command("account backup-ads rotate s2").kind);
     assert_eq!(hosts(&log), "");
+}
+
+#[test]
+fn only_a_success_postpones_a_deadline_and_only_retiring_ends_it() {
+    let (mut log, name) = (Log::new(Vec::new()), Principal::new("backup-ads"));
+    let run = |host: &str, nanos, has_succeeded| {
+        let (principal, overdue_after) = (name.clone(), Duration::from_nanos(nanos));
+        ClientCommand::Run(TimerRun { principal, host: host.into(), overdue_after, has_succeeded })
+    };
+    let retire = |principal: Option<&str>, host: Option<&str>| ClientCommand::Retire {
+        principal: principal.map(Principal::new),
+        host: host.map(str::to_owned),
+    };
+    let deadlines = |log: &Log| -> String {
+        let nanos = |at: Timestamp| at.since(Timestamp::default()).as_nanos();
+        let describe = |it: &ExpectedTimer| format!("{}={} ", it.host, nanos(it.overdue_at()));
+        restored(log).expected_timers().map(describe).collect()
+    };
+    log.apply(command("account backup-ads create ads s1").kind);
+    // The wall time of an entry is its index, which is 4 for the first of these.
+    for (change, is_change, expected) in [
+        (run("a", 100, false), true, "a=104 "),
+        (run("a", 100, false), false, "a=104 "),
+        (run("a", 200, false), true, "a=204 "),
+        (run("a", 200, true), true, "a=207 "),
+        (run("b", 100, true), true, "a=207 b=108 "),
+        (retire(Some("healer"), Some("a")), false, "a=207 b=108 "),
+        (retire(None, Some("a")), true, "b=108 "),
+        (retire(Some("backup-ads"), None), true, ""),
+        (retire(Some("backup-ads"), None), false, ""),
+        (run("a", 100, true), true, "a=113 "),
+    ] {
+        assert_eq!(log.state.changes_clients(&change), is_change, "{change}");
+        log.apply(CommandKind::Client(change.into()));
+        assert_eq!(deadlines(&log), expected);
+    }
+    log.apply(command("account backup-ads rotate s2").kind);
+    assert_eq!(deadlines(&log), "a=113 ");
+    log.apply(command("account backup-ads delete").kind);
+    assert_eq!(deadlines(&log), "");
 }

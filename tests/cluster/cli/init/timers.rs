@@ -1,4 +1,4 @@
-//! The timers of a secured cluster, for the tests of rotations and new addresses.
+//! The timers of a secured cluster, also for the tests of rotations and new addresses.
 
 use super::running::Secured;
 use crate::support::harness::DEADLINE;
@@ -35,4 +35,31 @@ impl Secured {
         let row = table.lines().find(|it| it.split_whitespace().nth(1) == Some(name));
         row.unwrap_or_else(|| panic!("{name} is not in {table}")).to_owned()
     }
+}
+
+#[tokio::test]
+async fn a_timer_that_stops_succeeding_is_reported_until_it_is_retired() {
+    let mut cluster = Secured::deploy(&["127.0.0.4"]).await;
+    cluster.add_timer("healer").await;
+    let work = &cluster.work;
+    let heal = |flags: &str| format!("--context healer heal --overdue-after {flags}");
+    work.assert_fails("timer report --overdue-after 1h", "backup-ROLE");
+    work.assert_fails("--context healer timer retire healer", "manage_acls");
+    work.assert_fails("timer retire heeler", "no timer runs as 'heeler'");
+    // A refusal shows a healer that works, and a program that cannot start does not.
+    work.assert_fails(&heal("1s --cycle /etc/passwd"), "cannot execute it");
+    cluster.wait_for("doctor", "has never succeeded", 1).await;
+    work.try_run(&heal("1h --cycle /bin/true --recover nothing=1h")).unwrap_err();
+    assert!(cluster.timer_status("healer").contains("up to date"));
+    work.run(&heal("1s --cycle /bin/true"));
+    assert!(!work.run("audit list").contains("timer-succeeded"));
+
+    work.run("principal rotate healer --file healer.toml");
+    for host in ["127.0.0.1", "127.0.0.2", "127.0.0.3"] {
+        cluster.start("master", host);
+    }
+    cluster.wait_for("doctor", "has not succeeded for", 1).await;
+    assert!(cluster.work.run("timer retire healer").contains("retired"));
+    assert!(cluster.work.run("timer retire healer").contains("know no timer"));
+    cluster.wait_for("doctor", "the timer", 0).await;
 }

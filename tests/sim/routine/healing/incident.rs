@@ -120,6 +120,8 @@ pub(in crate::routine) struct Incident {
     /// Whether a probe gets an answer.
     pub(super) answers: bool,
     pub(super) is_repaired: bool,
+    /// Whether the machine has had all power cycles that the timers allow.
+    pub(super) is_left_alone: bool,
     pub(super) is_rescued: bool,
     /// Whether a run was killed that may have had the claim, or the recovery's job has failed.
     pub(super) is_disturbed: bool,
@@ -146,6 +148,7 @@ impl Incident {
             program: Program::NotStarted,
             answers: fault == Fault::AgentDown,
             is_repaired: false,
+            is_left_alone: false,
             is_rescued: false,
             is_disturbed: false,
             verdict: HealStep::Wait,
@@ -158,7 +161,7 @@ impl Incident {
 
     /// Checks the leader's order to cycle a machine.
     pub(super) fn start_cycle(&mut self, machine: u64) -> Result<(), Violation> {
-        if machine != self.machine || !self.fault.allows_cycle() {
+        if machine != self.machine || !self.fault.allows_cycle() || self.is_left_alone {
             return self.violation(&format!("a{machine} is cycled without cause"));
         }
         if self.program != Program::NotStarted {
@@ -237,6 +240,7 @@ impl Incident {
         let (verdict, cause) = match fault {
             Fault::Drained | Fault::DeadInPause => (HealStep::Skipped, format!("{fault:?}")),
             _ if !fault.allows_cycle() => (HealStep::Refused, format!("{fault:?}")),
+            _ if self.is_left_alone => (HealStep::Refused, "the limit of cycles".to_owned()),
             _ if self.is_disturbed && self.verdict == HealStep::Failed => {
                 (HealStep::Failed, "a killed run or failed job".to_owned())
             }

@@ -18,7 +18,7 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::json;
 
-use self::incident::{Controller, Fault, Incident, Protection};
+use self::incident::{Controller, Fault, Incident, Program, Protection};
 use self::timer::{CYCLE_TIMEOUT_SECONDS, Timer};
 use super::database::operator::Administrator;
 use super::operator::RoutineOperator;
@@ -49,11 +49,14 @@ impl<'a> Healing<'a> {
         };
         let mut scenario = Self { operator, protection };
         scenario.prepare().await?;
-        Box::pin(scenario.run_incident()).await?;
+        Box::pin(scenario.run_incident(None)).await?;
         // The record of one absence must neither block nor justify a step in the next.
         if scenario.incident(|it| !it.is_rescued) && scenario.operator.random.random_ratio(1, 4) {
             scenario.operator.observe(|it| it.coverage.count("second absences"));
-            Box::pin(scenario.run_incident()).await?;
+            let cycled =
+                scenario.incident(|it| (it.program != Program::NotStarted).then_some(it.machine));
+            let spent = cycled.filter(|_| scenario.operator.random.random());
+            Box::pin(scenario.run_incident(spent)).await?;
         }
         scenario.operator.end_faults();
         Ok(())
@@ -112,10 +115,12 @@ impl<'a> Healing<'a> {
         }
     }
 
-    async fn run_incident(&mut self) -> Result<(), Violation> {
+    /// With `spent`, the timers allow one power cycle for each machine, which that one has had.
+    async fn run_incident(&mut self, spent: Option<u64>) -> Result<(), Violation> {
         // One is shorter than the agents' timeout, and one is longer.
         let after_seconds = *[1, 1, 4].choose(&mut self.operator.random).unwrap();
         self.take_machine_away(after_seconds).await?;
+        self.incident(|it| it.is_left_alone = spent == Some(it.machine));
         let age = match self.protection {
             Protection::Unlisted => None,
             Protection::OldBackup => Some(1),
@@ -123,7 +128,9 @@ impl<'a> Healing<'a> {
         };
         let recover = BTreeMap::from_iter(age.map(|it| (SERVICE.to_owned(), it)));
         let cycle_timeout_seconds = CYCLE_TIMEOUT_SECONDS;
-        let request = build!(HealRequest { after_seconds, cycle_timeout_seconds, recover });
+        let max_cycles = spent.map(|_| 1);
+        let request =
+            build!(HealRequest { after_seconds, cycle_timeout_seconds, recover, max_cycles });
         let [one, two] = ["timer-1", "timer-2"].map(|name| {
             let timer = Timer::new(name, self.operator.random.random(), &self.operator.shared);
             Box::pin(timer.run(request.clone()))
