@@ -432,6 +432,44 @@ groups:
           summary: Healing has recovered a service from a backup, without its later writes.
           runbook: docs/operate/alerts.md#holdfasthealinglostwrites
 
+      - alert: HoldfastRepeatedPowerCycles
+        expr: max by (agent, host) (master_healing_power_cycles and on (instance) holdfast:reference_master) > 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Healing has cycled the power of {{ $labels.host }} {{ $value }} times within a week.
+          runbook: docs/operate/alerts.md#holdfastrepeatedpowercycles
+
+      # After an outage of the masters, the timers need some time for their next run.
+      - alert: HoldfastTimerStopped
+        expr: |
+          time() - max by (principal, host) (
+            master_timer_overdue_timestamp_seconds and on (instance) holdfast:reference_master
+          ) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A success of the timer of {{ $labels.principal }} on {{ $labels.host }} is {{ $value | humanizeDuration }} overdue.
+          runbook: docs/operate/alerts.md#holdfasttimerstopped
+
+      # A week leaves time to try a release before giving up the way back.
+      - alert: HoldfastUpgradeUnfinished
+        expr: max(master_upgrade_unfinished unless on (instance) holdfast:removed_masters) == 1
+        for: 7d
+        labels: {severity: info}
+        annotations:
+          summary: An upgrade has been unfinished for a week.
+          runbook: docs/operate/alerts.md#holdfastupgradeunfinished
+
+      # The range keeps an election from restarting the week.
+      - alert: HoldfastAgentsOutdated
+        expr: max(max_over_time(master_agents_outdated[10m])) > 0
+        for: 7d
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $value }} agents have run an earlier release than the leader for a week."
+          runbook: docs/operate/alerts.md#holdfastagentsoutdated
+
       - alert: HoldfastHostsNotScraped
         expr: |
           label_replace(

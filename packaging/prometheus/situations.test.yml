@@ -202,6 +202,55 @@ tests:
         eval_time: 50m
         exp_samples: []
 
+  - name: a stopped timer and a second power cycle raise alerts, and a former leader raises none
+    interval: 1m
+    input_series:
+      - *term
+      - *elected
+      - series: 'master_timer_overdue_timestamp_seconds{instance="m4",principal="healer",host="a"}'
+        values: 600+0x29 stale
+      - series: 'master_timer_overdue_timestamp_seconds{instance="m4",principal="healer",host="b"}'
+        values: 900+60x50
+      - series: 'master_timer_overdue_timestamp_seconds{instance="m2",principal="healer",host="b"}'
+        values: 0+0x50
+      - {series: 'master_healing_power_cycles{instance="m4",agent="S0",host="c"}', values: 1+0x34 2+0x9 stale}
+      - {series: 'master_healing_power_cycles{instance="m2",agent="S0",host="c"}', values: 2+0x50}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="HoldfastTimerStopped",host="a",principal="healer"}', value: 1}
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="HoldfastRepeatedPowerCycles",agent="S0",host="c"}', value: 1}
+      - expr: *firing
+        eval_time: 50m
+        exp_samples: []
+
+  - name: an upgrade raises alerts after a week, also if an election interrupts it
+    interval: 5m
+    input_series:
+      - {series: 'master_elected{instance="m4"}', values: 1+0x2040}
+      - {series: 'master_upgrade_unfinished{instance="m4"}', values: 1+0x2025 0+0x15}
+      - {series: 'master_agents_outdated{instance="m2"}', values: 2+0x999 stale}
+      - {series: 'master_agents_outdated{instance="m4"}', values: _x1001 2+0x1024 0+0x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 167h
+        exp_samples: []
+      - expr: *firing
+        eval_time: 168h30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastUpgradeUnfinished"}', value: 1}
+          - {labels: '{alertname="HoldfastAgentsOutdated"}', value: 1}
+      - expr: *firing
+        eval_time: 170h
+        exp_samples: []
+
   - name: healing alerts follow the leader, and a pause or a short refusal raises none
     interval: 1m
     input_series:
