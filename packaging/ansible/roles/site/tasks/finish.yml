@@ -19,13 +19,26 @@
   ansible.builtin.systemd: {name: "holdfast-{{ item }}.timer", state: started, enabled: true}
   loop: "{{ holdfast_timers }}"
   become: true
+  register: holdfast_enabled
 
-- name: Report
+# The masters watch a timer only once it has reached them.
+- name: Run a new healer once
+  ansible.builtin.systemd: {name: holdfast-heal.service, state: started}
+  become: true
+  when: "'heal' in holdfast_enabled.results | select('changed') | map(attribute='item')"
+
+- name: Save the keys, and report
   run_once: true
   delegate_to: localhost
   become: false
   vars: {ansible_become: false}
   block:
+    - name: Save the keys for a restore
+      ansible.builtin.command:
+        argv: "{{ holdfast_cli + ['snapshot', 'keys', holdfast_local ~ '/cluster.keys'] }}"
+      register: holdfast_keys
+      changed_when: holdfast_keys.rc == 0 and (holdfast_keys.stdout | from_json).changed
+
     # A finding, such as a failing service, is no failure of this playbook.
     - name: Examine the cluster
       ansible.builtin.command:

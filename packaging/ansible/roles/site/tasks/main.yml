@@ -18,17 +18,28 @@
   ansible.builtin.include_tasks: init.yml
   when: holdfast_is_forming
 
-- name: Store the settings
-  ansible.builtin.command:
-    argv: "{{ holdfast_cli + ['settings', item] + holdfast_flag_arguments[item] }}"
-  loop: [set, unset]
-  when: not holdfast_is_forming and holdfast_flag_arguments[item] | length > 0
+- name: Change the settings
   run_once: true
   delegate_to: localhost
   become: false
   vars: {ansible_become: false}
-  register: holdfast_stored
-  changed_when: holdfast_stored.rc == 0 and (holdfast_stored.stdout | from_json).changed
+  when: not holdfast_is_forming
+  block:
+    - name: Compare the flags with the settings
+      ansible.builtin.command:
+        argv: "{{ holdfast_cli + ['settings', item, '--dry-run'] + holdfast_flag_arguments[item] }}"
+      loop: [set, unset]
+      when: holdfast_flag_arguments[item] | length > 0
+      register: holdfast_trials
+      changed_when: false
+
+    - name: Store the settings
+      ansible.builtin.command:
+        argv: "{{ holdfast_cli + ['settings', item.item] + holdfast_flag_arguments[item.item] }}"
+      loop: "{{ holdfast_trials.results | default([]) }}"
+      loop_control: {label: "{{ item.item }}"}
+      when: item is not skipped and (item.stdout | from_json).changed
+      changed_when: true
 
 # Only `upgrade` changes the release of a host that has one.
 - name: Install the package
@@ -84,9 +95,3 @@
     - name: Delete the files of the formation
       ansible.builtin.file: {path: "{{ item }}", state: absent}
       loop: ["{{ holdfast_init }}/clients/context.toml", "{{ holdfast_init | dirname }}"]
-
-    - name: Save the keys for a restore
-      ansible.builtin.command:
-        argv: "{{ holdfast_cli + ['snapshot', 'keys', holdfast_local ~ '/cluster.keys'] }}"
-      register: holdfast_keys
-      changed_when: holdfast_keys.rc == 0 and (holdfast_keys.stdout | from_json).changed
