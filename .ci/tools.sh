@@ -136,7 +136,7 @@ install_rust() {
 install_tools() {
   install_test_tools
   install_conda cargo-deny cargo-deny
-  install_packages git shellcheck
+  install_packages ansible-core ansible-lint git shellcheck
   command -v npm >/dev/null || install_packages npm
   install_python ruff==0.17.8 mypy==2.5.0
   install_client_libraries

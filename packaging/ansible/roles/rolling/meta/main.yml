@@ -1,2 +1,2 @@
 ---
-dependencies: [holdfast.cluster.common]
+dependencies: [{role: holdfast.cluster.common}]
