@@ -232,7 +232,7 @@ fn timers() {
         (Some(0), true, "`holdfast principal rotate healer --file heal.toml`"),
     ] {
         let timer = json!({"principal": "healer", "unit": "holdfast-heal", "file": "heal.toml",
-            "host": "h1", "problem": "is behind", "cut_off": cut_off, "succeeded_at": succeeded_at});
+            "host": "h1", "problem": "lags", "cut_off": cut_off, "succeeded_at": succeeded_at});
         check(diagnostics(&json!({"stopped_timers": [timer]})), Warning, Kind::TimerStopped, text);
     }
 }

@@ -44,7 +44,7 @@ pub enum HealCommand {
     Note(Option<Verdict>),
     /// Do nothing for this long.
     Pause(Duration),
-    /// End a pause, and forget the verdict, the losses, a failed power cycle and the count of cycles.
+    /// End a pause, and forget the verdict, the losses, a failed power cycle and the counts.
     Resume,
 }
 

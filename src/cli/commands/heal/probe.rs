@@ -1,5 +1,5 @@
-//! Finds out whether a host answers on its agent's port. A reset or a rejection comes from a running
-//! kernel, and an error on this host says nothing about the other.
+//! Finds out whether a host answers on its agent's port. A reset or a rejection comes from a
+//! running kernel, and an error on this host says nothing about the other.
 
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
@@ -41,8 +41,8 @@ struct Icmp {
 }
 
 impl Reply {
-    /// Interprets a failed connection attempt. Linux reports "administratively prohibited" and "host
-    /// unreachable" as the same error, so only the ICMP message tells a firewall from a dead host.
+    /// Interprets a failed connection attempt. Linux reports "administratively prohibited" and
+    /// "host unreachable" alike, so only the ICMP message tells a firewall from a dead host.
     fn of_error(target: IpAddr, error: &io::Error, icmp: Option<Icmp>) -> Self {
         let routing_codes = if target.is_ipv4() { ROUTING_CODES_V4 } else { ROUTING_CODES_V6 };
         match (error.kind(), icmp) {
@@ -76,8 +76,8 @@ pub(super) async fn require_silence(address: &str) -> Result<(), String> {
     if reply == Reply::Silence { Ok(()) } else { Err(reply.describe(address)) }
 }
 
-/// Runs the power cycle of a test, and checks that the probe tells the running machine from one that
-/// is off. Otherwise the timer would cycle live machines, or never a dead one.
+/// Runs the power cycle of a test, and checks that the probe tells the running machine from one
+/// that is off. Otherwise the timer would cycle live machines, or never a dead one.
 pub(super) async fn watch(
     address: &str,
     cycle: impl Future<Output = Result<(), String>>,
