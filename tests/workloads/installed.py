@@ -93,7 +93,8 @@ def start(host: str, unit: Path, flags: str = "", wrapper: str = "") -> subproce
         key, _, value = line.partition("=")
         keys[key].append(value)
     (user,) = keys["User"] or ["nobody" if keys["DynamicUser"] else "root"]
-    lines = [f"export {it}" for it in keys["Environment"]]
+    # The hosts share a kernel, on which that cgroup would outlast the test.
+    lines = [f"export {it}" for it in keys["Environment"] if "SUPERVISOR_CGROUP" not in it]
     lines += [f"set -a; . {it}; set +a" for it in keys["EnvironmentFile"]]
     lines += [
         f"install -d -o {user} /var/lib/{it}" for it in " ".join(keys["StateDirectory"]).split()
