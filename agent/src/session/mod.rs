@@ -254,6 +254,8 @@ impl Attempt<'_> {
 
     fn request<T>(&self, messages: T) -> Request<T> {
         let mut request = Request::new(messages);
+        let release = tonic::metadata::MetadataValue::from_static(edge::version::HOLDFAST_VERSION);
+        request.metadata_mut().insert(convert::RELEASE, release);
         if let Some(header) = self.header {
             request.metadata_mut().insert("authorization", header.clone());
         }

@@ -13,6 +13,41 @@ pub const MESOS_VERSION: &str = "1.11.0";
 /// The version of this program.
 pub const HOLDFAST_VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// A release of Holdfast, ordered by age.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Release([u16; 3]);
+
+impl Release {
+    /// Returns the release of this program.
+    #[must_use]
+    pub fn own() -> Self {
+        Self::of(HOLDFAST_VERSION).expect("Cargo requires a semantic version")
+    }
+
+    /// Reads the three numbers at the start of a text, such as a package's `0.7.0-1`.
+    #[must_use]
+    pub fn of(text: &str) -> Option<Self> {
+        let numbers = text.split(|it: char| !it.is_ascii_digit() && it != '.').next()?;
+        let parts: Option<Vec<u16>> = numbers.split('.').map(|it| it.parse().ok()).collect();
+        parts?.try_into().ok().map(Self)
+    }
+}
+
+impl std::str::FromStr for Release {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::of(text).ok_or("expected three numbers, such as 0.7.0")
+    }
+}
+
+impl std::fmt::Display for Release {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [major, minor, patch] = self.0;
+        write!(f, "{major}.{minor}.{patch}")
+    }
+}
+
 /// The body of `/version`, whose fields `/state` includes too.
 #[derive(Debug, Clone, Serialize)]
 pub struct Version {
@@ -77,6 +112,13 @@ mod tests {
             format_date(Timestamp::from_second(1_606_232_317).unwrap()),
             "2020-11-24 15:38:37"
         );
+    }
+
+    #[test]
+    fn releases_compare_by_their_numbers() {
+        let all = ["0.6.0 or earlier", "0.6.1-1", "0.10.0", "1.0.0+b1"].map(Release::of);
+        assert!(all[0].is_some() && all.is_sorted_by(|one, next| one < next));
+        assert_eq!(["", "0.7", "v0.7.0", "0.7.0.1"].map(Release::of), [None; 4]);
     }
 
     #[test]

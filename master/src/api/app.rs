@@ -24,6 +24,7 @@ use super::request::elections::Elections;
 use super::request::error::ApiError;
 use super::request::forward::{self, Forwarder};
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
+use super::request::releases::Releases;
 use super::request::returns::Returns;
 use super::request::tickets::Tickets;
 use crate::advice::schedulers::Refusals;
@@ -66,6 +67,7 @@ pub(crate) struct App {
     pub(super) catalog: Arc<tokio::sync::Mutex<Catalog>>,
     pub(super) tickets: Tickets,
     pub(crate) returns: Arc<Returns>,
+    pub(crate) releases: Arc<Releases>,
     pub(crate) refused_agents: Arc<super::request::refusals::Refusals>,
     pub(super) settings: SettingsState,
     pub(super) host_secrets: HostSecrets,
@@ -140,6 +142,7 @@ impl App {
             catalog: Arc::default(),
             tickets: Tickets::default(),
             returns: Arc::default(),
+            releases: Arc::default(),
             refused_agents: Arc::default(),
             settings: SettingsState::default(),
             host_secrets: HostSecrets::default(),

@@ -11,6 +11,7 @@
 //! - `services.rs`: services, their instances and their backups
 //! - `diagnostics.rs`: fitness, certificates, the agents' disks, crash loops and lost permissions
 //! - `cluster.rs`: members, elections and drills
+//! - `upgrade.rs`: an unfinished upgrade, and agents on an earlier release
 //! - `owners.rs`: the role and service of each fault and volume
 
 pub(crate) mod agents;
@@ -29,6 +30,7 @@ mod quota;
 mod roles;
 mod services;
 mod totals;
+pub(crate) mod upgrade;
 pub(crate) mod usage;
 
 use std::time::Duration;

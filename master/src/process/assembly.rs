@@ -123,9 +123,9 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
 /// Builds the service for the public port.
 pub(crate) fn service(app: &Arc<App>) -> Service {
     let (handle, returns) = (app.handle.clone(), Arc::clone(&app.returns));
-    let refusals = Arc::clone(&app.refused_agents);
-    let agents =
-        agent::AgentGrpcService::new(handle, &app.config, app.audit_buffer(), returns, refusals);
+    let (refusals, releases) = (Arc::clone(&app.refused_agents), Arc::clone(&app.releases));
+    let (config, audit) = (&app.config, app.audit_buffer());
+    let agents = agent::AgentGrpcService::new(handle, config, audit, returns, refusals, releases);
     Service::new(Arc::clone(app), agents)
 }
 

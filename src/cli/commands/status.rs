@@ -71,7 +71,7 @@ fn tolerance(fitness: &Fitness) -> String {
 }
 
 /// Whether some masters answer, and none of them knows a leader.
-fn is_leaderless(servers: &[ServerStatus]) -> bool {
+pub(super) fn is_leaderless(servers: &[ServerStatus]) -> bool {
     responses(servers).next().is_some() && responses(servers).all(|server| server.leader.is_none())
 }
 

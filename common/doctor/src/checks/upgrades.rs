@@ -1,8 +1,11 @@
-//! Reports an unfinished upgrade. It is only a note, because a cluster may stay so for any time.
+//! Reports an unfinished upgrade, and agents on an earlier release. Both are only notes, because a
+//! cluster may stay so for any time.
 
 use std::collections::BTreeSet;
 
-use super::manual;
+use schema::OutdatedAgent;
+
+use super::{listed, manual};
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
 
@@ -34,6 +37,14 @@ pub(super) fn unfinished(cluster: &Survey) -> Option<Finding> {
     Some(Finding::new(Severity::Note, Kind::Master, Subject::Masters, message, manual(advice)))
 }
 
+pub(super) fn outdated(agents: &[OutdatedAgent]) -> Option<Finding> {
+    let names = Vec::from_iter(agents.iter().map(|it| format!("{} ({})", it.hostname, it.release)));
+    let message =
+        format!("agents run an earlier release than the leader: {}", listed(names.iter())?);
+    let step = manual("install the new release there, and restart the agents; tasks keep running");
+    Some(Finding::new(Severity::Note, Kind::AgentOutdated, Subject::Agents, message, step))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
@@ -52,6 +63,14 @@ mod tests {
             Master { address: String::new(), response, round_trip: None, clock_ahead: None }
         });
         unfinished(&Survey { masters: masters.into(), ..Survey::default() })
+    }
+
+    #[test]
+    fn an_outdated_agent_is_named_with_its_release() {
+        assert!(outdated(&[]).is_none());
+        let agent = json!({"agent_id": "c-S0", "hostname": "db1", "release": "0.7.0"});
+        let finding = outdated(&[from_value(agent).unwrap()]).unwrap();
+        assert!(finding.message.ends_with("than the leader: db1 (0.7.0)"), "{finding:?}");
     }
 
     #[test]

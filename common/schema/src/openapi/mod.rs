@@ -46,6 +46,10 @@ pub fn document() -> Value {
         "type": "string",
         "description": "16 hex digits that all its copies share. Absent below feature level 18.",
     });
+    schemas.entry("Agent".to_owned()).or_default()["properties"]["release"] = json!({
+        "type": "string",
+        "description": "Its release of Holdfast, while it is connected.",
+    });
     schemas.entry("Agent".to_owned()).or_default()["properties"]["attributes"] = json!({
         "type": "object",
         "description": "Its attributes, with the values as text.",

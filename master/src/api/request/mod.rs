@@ -12,6 +12,7 @@
 //! - `elections.rs`: the history of leaders
 //! - `staleness.rs`: headers of stale reads
 //! - `refusals.rs`: the last refusal of each agent
+//! - `releases.rs`: the release of each connected agent
 //! - `returns.rs`: the calls of agents that were marked gone
 //! - `tickets.rs`: one-time tickets for the data of volumes
 //! - `error/`: errors and their status codes
@@ -25,6 +26,7 @@ pub(super) mod negotiate;
 pub(super) mod options;
 pub(super) mod redirect;
 pub(crate) mod refusals;
+pub(crate) mod releases;
 pub(crate) mod returns;
 pub(super) mod route;
 pub(super) mod small_call;

@@ -38,16 +38,17 @@ pub(crate) fn agents(app: &App, view: &View, request: &ApiRequest) -> Result<Res
     let mut selection = Selection::of(request, filters::AGENTS)?;
     selection.take(GONE);
     let sort_key = |agent: &Agent| [agent.id.to_string(), String::new()];
-    let entries = view.state.agents().map(|it| (sort_key(it), with_absence(&viewer, view, it)));
+    let entries =
+        view.state.agents().map(|it| (sort_key(it), with_absence(app, &viewer, view, it)));
     selection.respond(request, entries)
 }
 
-fn with_absence(viewer: &Viewer<'_>, view: &View, agent: &Agent) -> Entry {
+fn with_absence(app: &App, viewer: &Viewer<'_>, view: &View, agent: &Agent) -> Entry {
     let entry = entry(viewer, agent, view.is_connected(&agent.id), view.now);
-    with_attributes(WithAbsence::new(entry, absences::render(view, agent)), agent)
+    with_attributes(app, WithAbsence::new(entry, absences::render(view, agent)), agent)
 }
 
-fn with_attributes(entry: WithAbsence<schema::Agent>, agent: &Agent) -> Entry {
+fn with_attributes(app: &App, entry: WithAbsence<schema::Agent>, agent: &Agent) -> Entry {
     let attributes = agent.info.attributes.iter().map(|attribute| {
         let value = match &attribute.value {
             AttributeValue::Scalar(scalar) => scalar.to_f64().to_string(),
@@ -56,7 +57,9 @@ fn with_attributes(entry: WithAbsence<schema::Agent>, agent: &Agent) -> Entry {
         };
         (attribute.name.as_str().to_owned(), value)
     });
-    WithAttributes::new(entry, attributes.collect())
+    let mut entry = WithAttributes::new(entry, attributes.collect());
+    entry.release = app.releases.of(&agent.checkpoint_id).filter(|_| entry.connected);
+    entry
 }
 
 /// Returns whether the agent may have an absence, which only a full view can tell.
@@ -142,11 +145,11 @@ pub(crate) async fn agent(
     let (applied, entry) = if may_be_absent(&read) {
         let view = app.view(request, consistency).await?;
         let agent = view.state.agent(&agent_id).ok_or_else(unknown)?;
-        (view.applied, with_absence(&app.viewer(request), &view, agent))
+        (view.applied, with_absence(app, &app.viewer(request), &view, agent))
     } else {
         let agent = read.agent.ok_or_else(unknown)?;
         let entry = entry(&app.viewer(request), &agent, read.is_connected, read.now);
-        (read.applied, with_attributes(WithAbsence::new(entry, None), &agent))
+        (read.applied, with_attributes(app, WithAbsence::new(entry, None), &agent))
     };
     let mut response = json(request, &entry)?;
     staleness::add_headers(&app.handle, consistency, applied, &mut response);

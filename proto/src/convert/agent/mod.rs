@@ -44,6 +44,8 @@ pub const TERM: &str = "holdfast-term";
 pub const LABEL: &str = "holdfast-label";
 /// The request metadata with an `agent_protocol::rivals::Sighting`, as JSON.
 pub const SIGHTING: &str = "holdfast-sighting";
+/// The request metadata with the agent's release, from 0.7.0 on.
+pub const RELEASE: &str = "holdfast-release";
 /// The path on an agent's port at which a new leader announces itself.
 pub const LEADER_HINT_PATH: &str = "/leader-hint";
 /// The path on an agent's port at which a master asks it to connect back.

@@ -22,12 +22,13 @@ use agent_protocol::message::AgentMessage;
 use agent_protocol::rivals::Sighting;
 use axum::body::Body;
 use bytes::Bytes;
+use edge::version::Release;
 use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use hyper::body::Body as _;
 use proto::convert::agent::{
-    ACCEPTS_HEARTBEATS, ACCEPTS_USAGE, LABEL, MASTER_HOSTNAME, SIGHTING, TERM,
+    ACCEPTS_HEARTBEATS, ACCEPTS_USAGE, LABEL, MASTER_HOSTNAME, RELEASE, SIGHTING, TERM,
 };
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
@@ -45,6 +46,7 @@ use super::secrets::{SessionToken, Tokens};
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
 use crate::api::request::refusals::{Attempt, Refusals};
+use crate::api::request::releases::{self, Releases};
 use crate::api::request::returns::Returns;
 use crate::config::Config;
 use crate::leader::{Handle, Leadership};
@@ -67,6 +69,7 @@ pub(crate) struct AgentGrpcService {
     handle: Handle,
     admission: Arc<Admission>,
     refusals: Arc<Refusals>,
+    releases: Arc<Releases>,
     queue: Arc<ReconnectQueue>,
     hostname: Option<HeaderValue>,
     pub(crate) tokens: Tokens,
@@ -83,11 +86,13 @@ impl AgentGrpcService {
         audit_buffer: Arc<AuditBuffer>,
         returns: Arc<Returns>,
         refusals: Arc<Refusals>,
+        releases: Arc<Releases>,
     ) -> Self {
         Self {
             admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer, returns)),
             handle,
             refusals,
+            releases,
             tokens: Tokens::default(),
             queue: ReconnectQueue::new(config.agent_ping_timeout),
             hostname: HeaderValue::from_str(&config.description.hostname)
@@ -115,6 +120,7 @@ impl AgentGrpcService {
         let source = source(&head.extensions);
         let certified = head.extensions.get::<ClientCertified>().cloned();
         let sighting = head.headers.get(SIGHTING).map(parse_sighting);
+        let release = head.headers.get(RELEASE).and_then(|it| Release::of(it.to_str().ok()?));
         let header = authorization(&MetadataMap::from_headers(head.headers))?;
         let attempt = Attempt::new(&self.refusals, &source);
         let identity = self.admission.identify(&source, certified.as_ref(), header.as_deref());
@@ -146,6 +152,9 @@ impl AgentGrpcService {
             admission: Arc::clone(&self.admission),
             attempt: Arc::clone(&attempt),
             close_status: Some(close_status),
+            release,
+            releases: Arc::clone(&self.releases),
+            release_entry: None,
             _slot: slot,
         });
         let messages = self
@@ -217,6 +226,9 @@ struct Reader {
     attempt: Arc<Attempt>,
     /// Receives the closing status when a message is forbidden or cannot be decoded.
     close_status: Option<oneshot::Sender<Status>>,
+    release: Option<Release>,
+    releases: Arc<Releases>,
+    release_entry: Option<releases::Entry>,
     _slot: ReconnectSlot,
 }
 
@@ -262,7 +274,7 @@ impl Reader {
     }
 
     /// Authorizes a registration. Later messages concern the same agent and need no check.
-    fn authorize(&self, message: &AgentMessage) -> Result<(), Status> {
+    fn authorize(&mut self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
         self.attempt.identify(&registration.checkpoint_id);
         self.admission.authorize(
@@ -270,7 +282,9 @@ impl Reader {
             self.principal.as_ref(),
             self.certified.as_ref(),
             registration,
-        )
+        )?;
+        self.release_entry = Some(self.releases.record(&registration.checkpoint_id, self.release));
+        Ok(())
     }
 }
 

@@ -183,7 +183,9 @@ pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response,
     if let Ok(view) = app.handle.view(Consistency::Stale).await {
         let members = targets::members(app, &view.state);
         samples.extend(cluster::samples(&view, members, app.has_lost_members));
+        samples.extend(metrics::upgrade::samples(view.state.level()));
         if inputs.is_leader {
+            samples.extend(metrics::upgrade::outdated(app.releases.outdated(&view.state)));
             let absent = view.state.agents().filter_map(|it| absences::render(&view, it));
             samples.extend(metrics::agents::absences(absent.collect()));
             let viewer = app.viewer(request);
