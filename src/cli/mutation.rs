@@ -200,7 +200,8 @@ pub(super) fn show_dry_run(response: &Reply<DryRun>, output: Output) -> Result<(
     print("dry run: the call would be accepted; nothing was changed\n")
 }
 
-fn verdict(DryRun { failing, .. }: &DryRun) -> Result<(), Failure> {
+/// Fails as the real call would if any check of a dry run fails.
+pub(super) fn verdict(DryRun { failing, .. }: &DryRun) -> Result<(), Failure> {
     let Some(first) = failing.first() else { return Ok(()) };
     let reports = failing.iter().map(|check| error::report(check.status, &check.report));
     let reports = join(reports, &format!("\n{DETAIL_INDENT}and: "));

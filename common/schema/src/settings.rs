@@ -17,6 +17,9 @@ pub struct SharedSettings {
     pub agent: Vec<SharedSetting>,
     /// Up to 1,000 connected agents that run with other values, by hostname.
     pub pending_agents: BTreeMap<String, PendingSettings>,
+    /// The hostnames of up to 1,000 connected agents that have yet to report their values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreported_agents: Vec<String>,
 }
 
 /// One shared flag.

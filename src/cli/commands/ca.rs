@@ -1,4 +1,4 @@
-//! `holdfast ca rotate|status|export|issue`.
+//! `holdfast ca rotate|status|export|check|issue`.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use crate::cli::client::store::store;
 use crate::cli::client::{Client, decode};
 use crate::cli::output::{Output, escape, print, print_data, print_result, print_warnings};
 use crate::cli::{mutation, resolve};
+use crate::document;
 use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -41,6 +42,12 @@ pub(crate) enum Command {
         /// Replace this file instead; a name that ends in .p12 gives a trust store for Java
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
+    },
+    /// Tell whether a host's ca.pem is of this cluster; needs no running master
+    #[command(after_help = "Example: holdfast ca check /etc/holdfast/agent/ca.pem")]
+    Check {
+        /// The host's file, or - for standard input
+        file: PathBuf,
     },
     /// Write a key and a certificate for a client, such as a scheduler on libmesos
     #[command(after_help = "Example: holdfast ca issue 10.0.0.9 --out framework-web")]
@@ -105,6 +112,20 @@ pub(crate) async fn run(
         Command::Export { file: None } => {
             let chain = client.get(routes::get_authorities()).await?;
             if output.is_data() { print_data(output, &chain.json()) } else { print(&chain.pem) }
+        }
+        Command::Check { file } => {
+            let own = client.tls.as_ref().and_then(|it| Authorities::of(it.files()));
+            let missing = || Failure::Usage("ca check: needs a context, or --tls-ca".to_owned());
+            let other = document::text(&file).and_then(|it| Authorities::parse(&it));
+            let other = other.map_err(|it| Failure::Usage(format!("{}: {it}", file.display())))?;
+            let is_same = own.ok_or_else(missing)?.overlaps(&other);
+            let whose =
+                if is_same { "this cluster" } else { "another cluster, or from before a rotation" };
+            print_result(
+                output,
+                &json!({"same_cluster": is_same}),
+                &format!("the file is of {whose}"),
+            )
         }
         Command::Issue { host, out, ttl } => {
             issue(client, &host, &out, ttl).await?;

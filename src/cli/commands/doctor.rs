@@ -20,10 +20,26 @@ const ROUNDS: usize = 5;
 /// Width at which findings are wrapped.
 const COLUMNS: usize = 80;
 
-/// Runs the command.
-pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failure> {
-    let cluster = gather(client).await?;
-    let findings = doctor::examine(&cluster, now());
+/// Pause between the rounds of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs the command. It reports the first round without a fault, or else the one that ends `wait`.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    wait: Duration,
+) -> Result<(), Failure> {
+    let begin = Instant::now();
+    let (cluster, findings) = loop {
+        let cluster = gather(client).await?;
+        let findings = doctor::examine(&cluster, now());
+        let is_well =
+            cluster.leader().is_some() && findings.iter().all(|it| it.severity == Severity::Note);
+        if is_well || begin.elapsed() >= wait {
+            break (cluster, findings);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
     if output.is_data() {
         print_data(output, &report(&cluster, &findings))?;
     } else {

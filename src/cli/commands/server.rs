@@ -1,5 +1,6 @@
 //! `holdfast server list|status|elections|add|promote|remove|replace|transfer-leader`: manages the
-//! masters' membership and leadership. `server readdress` is in `readdress.rs`.
+//! masters' membership and leadership. `server readdress` is in `readdress.rs`, and `server wait`
+//! in `wait/`.
 
 use std::time::Duration;
 
@@ -12,11 +13,12 @@ use schema::{
 };
 use serde_json::{Value, json};
 
-use super::{readdress, status};
+use super::{readdress, status, wait};
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, show_dry_run};
-use crate::cli::output::{Output, cell, escape, row, time};
+use crate::cli::output::{Output, cell, escape, print_result, row, time};
+use crate::cli::resolve::master;
 use crate::exit::Failure;
 use crate::progress::Progress;
 
@@ -37,6 +39,9 @@ pub(crate) enum Command {
     /// List the recent elections with their causes, newest first
     #[command(after_help = "Example: holdfast server elections")]
     Elections(ListFlags),
+    /// Wait until masters are voters that have caught up, as after a restart
+    #[command(after_help = "Example: holdfast server wait 10.0.0.2 --spare")]
+    Wait(wait::masters::Wait),
     /// Add a running master as a learner; starting it with --join does this automatically
     #[command(after_help = "Example: holdfast server add 4 10.0.0.4:6050")]
     Add {
@@ -60,8 +65,9 @@ pub(crate) enum Command {
     /// Remove a member; a leader transfers leadership first
     #[command(after_help = "Example: holdfast server remove 1")]
     Remove {
-        /// Master id
-        id: u64,
+        /// Master (id, host or address)
+        #[arg(id = "id")]
+        name: String,
         /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
@@ -92,6 +98,9 @@ pub(crate) enum Command {
     TransferLeader {
         /// Id of the new leader [default: the most up-to-date fit voter]
         to: Option<u64>,
+        /// Do nothing unless this master (id, host or address) leads
+        #[arg(long, value_name = "MASTER", conflicts_with = "to")]
+        from: Option<String>,
         #[command(flatten)]
         mutation: Mutation,
     },
@@ -103,11 +112,7 @@ pub(crate) async fn run(
     output: Output,
     command: Command,
 ) -> Result<(), Failure> {
-    if let Command::Remove { id, .. } | Command::Replace { old: id, .. } = command {
-        for warning in removal_warnings(id, &status::fitness(client).await) {
-            anstream::eprintln!("warning: {}", escape::line(warning));
-        }
-    }
+    let mut former_leader = None;
     let (verb, call, mutation) = match command {
         Command::List(view) => return members(client, output, &view).await,
         Command::Status(view) => {
@@ -115,6 +120,7 @@ pub(crate) async fn run(
             return view.show(client, output, fetch).await;
         }
         Command::Elections(view) => return elections(client, output, &view).await,
+        Command::Wait(flags) => return Box::pin(flags.run(client, output)).await,
         Command::Readdress(flags) => return readdress::run(client, output, &flags).await,
         Command::Add { id, peer, mutation } => {
             ("add", routes::add_server(&AddMember { id, peer }), mutation)
@@ -122,15 +128,26 @@ pub(crate) async fn run(
         Command::Promote { id, mutation } => {
             ("promote", routes::promote_server(&MemberId { id }), mutation)
         }
-        Command::Remove { id, yes, mutation } => {
+        Command::Remove { name, yes, mutation } => {
+            let id = master::resolve(client, &name).await?;
+            warn_of_removal(client, id).await;
             mutation.confirm(yes, &format!("Remove master {id} from the cluster?"))?;
             ("remove", routes::remove_server(&MemberId { id }), mutation)
         }
         Command::Replace { old, new, peer, yes, mutation } => {
+            warn_of_removal(client, old).await;
             mutation.confirm(yes, &format!("Replace master {old} by master {new} at {peer}?"))?;
             ("replace", routes::replace_server(&ReplaceMember { old, new, peer }), mutation)
         }
-        Command::TransferLeader { to, mutation } => {
+        Command::TransferLeader { to, from, mutation } => {
+            if let Some(name) = from {
+                let members = client.get(routes::list_servers()).await?;
+                let id = master::find(&members, &name)?;
+                if members.iter().any(|it| it.leader && it.id != id) {
+                    return show_leader(output, &members, false);
+                }
+                former_leader = Some(id);
+            }
             ("transfer-leader", routes::transfer_leader(&TransferLeader { to }), mutation)
         }
     };
@@ -142,8 +159,30 @@ pub(crate) async fn run(
     let request = mutation.request(client, call).may_take(wait);
     change(client, &request).await?;
     drop(progress);
+    if let Some(id) = former_leader {
+        let members = client.get(routes::list_servers()).await?;
+        // An election between the read and the call can have this result.
+        if members.iter().any(|it| it.leader && it.id == id) {
+            return Err(Failure::Conflict(format!("master {id} leads again; repeat the command")));
+        }
+        return show_leader(output, &members, true);
+    }
     // Ask the current leader, since only it knows the state of the other members.
     members(client, output, &ListFlags::default()).await
+}
+
+fn show_leader(output: Output, members: &[Member], changed: bool) -> Result<(), Failure> {
+    let leader = members.iter().find(|it| it.leader);
+    let leader = leader.ok_or_else(|| Failure::NoLeader("no master leads".to_owned()))?;
+    let (id, host) = (leader.id, master::host(leader));
+    let line = format!("master {id} on {host} leads{}", if changed { " now" } else { " already" });
+    print_result(output, &json!({"changed": changed, "leader": host}), &line)
+}
+
+async fn warn_of_removal(client: &mut Client, id: u64) {
+    for warning in removal_warnings(id, &status::fitness(client).await) {
+        anstream::eprintln!("warning: {}", escape::line(warning));
+    }
 }
 
 /// Describes the faulty masters that remain after a removal. The removed one may have what they

@@ -10,10 +10,11 @@ use serde_json::json;
 
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation::{Mutation, show_dry_run};
+use crate::cli::mutation::{Mutation, show_dry_run, verdict};
 use crate::cli::output::{Output, print, print_data, row};
 use crate::exit::Failure;
 use crate::flags::overlay::parse_flags;
+use crate::flags::shared::Kind;
 
 /// The longest wait for a master to store the settings.
 const STORE_WAIT: Duration = Duration::from_secs(5);
@@ -80,21 +81,44 @@ pub(crate) async fn run(
         }
     };
     let body = build!(ChangeSettings { master, agent });
+    // A caller who may not view the flags cannot tell.
+    let before = client.get(routes::list_shared_settings()).await;
+    let changed = match before {
+        Err(failure @ Failure::NoLeader(_)) => return Err(failure),
+        before => !before.is_ok_and(|it| is_in_effect(&body, &it)),
+    };
     let response = mutation.submit(client, routes::change_shared_settings(&body)).await?;
     if mutation.is_dry_run() {
-        return show_dry_run(&decode(response)?, output);
+        let plan = decode(response)?;
+        if !output.is_data() {
+            return show_dry_run(&plan, output);
+        }
+        let mut data = plan.json();
+        data["changed"] = json!(changed);
+        return print_data(output, &data).and_then(|()| verdict(&plan));
     }
     // The change is made, even if the caller may not read its effect.
     let next = next_steps(client).await;
     let next =
         next.unwrap_or_else(|_| vec!["Restart the hosts that `holdfast doctor` names".into()]);
     if output.is_data() {
-        return print_data(output, &json!({"next": next}));
+        return print_data(output, &json!({"changed": changed, "next": next}));
     }
     if next.is_empty() {
         return print("settings stored; no running host needs a restart\n");
     }
     print(&format!("settings stored\n\nNext:\n  {}\n", next.join("\n  ")))
+}
+
+/// Returns whether the cluster has these values already, be it from `init`.
+fn is_in_effect(change: &ChangeSettings, shared: &SharedSettings) -> bool {
+    let master = (Kind::Master, &change.master, &shared.master);
+    [master, (Kind::Agent, &change.agent, &shared.agent)].into_iter().all(|(kind, new, old)| {
+        new.iter().all(|(name, value)| {
+            let name = kind.process().canonical(name);
+            old.iter().find(|it| it.name == name).and_then(|it| it.value.as_ref()) == value.as_ref()
+        })
+    })
 }
 
 /// Waits until a restart of each master would apply the settings, and lists the restarts.

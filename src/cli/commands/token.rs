@@ -41,9 +41,9 @@ pub(crate) struct Create {
     /// Processes that the host runs; a master's token gives full control of the cluster
     #[arg(long = "for", value_name = "KIND,…", value_delimiter = ',', default_value = "agent")]
     processes: Vec<Process>,
-    /// Id of the master to remove once the new one votes
-    #[arg(long, value_name = "ID")]
-    replaces: Option<u64>,
+    /// Master (id, host or address) to remove once the new one votes
+    #[arg(long, value_name = "MASTER")]
+    replaces: Option<String>,
     /// Lifetime of the token, at most a day, or an hour for a master [default: 15m]
     #[arg(long, value_name = "DURATION", value_parser = mutation::duration)]
     ttl: Option<Duration>,
@@ -106,7 +106,10 @@ async fn create(client: &mut Client, output: Output, flags: Create) -> Result<()
             certificate_ttl_seconds: body.certificate_ttl_seconds,
             host: body.host,
             agent_id: body.agent_id,
-            replaces: flags.replaces,
+            replaces: match flags.replaces {
+                Some(name) => Some(resolve::master::resolve(client, &name).await?),
+                None => None,
+            },
             with_agent: flags.processes.contains(&Process::Agent),
         }))
     } else {

@@ -1,7 +1,7 @@
-//! Fetches the agents and finds one by id, id suffix or hostname.
+//! Fetches the agents and finds one by id, id suffix, hostname or address.
 
 use schema::mesos::{Raw, Slave, Slaves};
-use schema::{Absence, Agent, AgentPresence, routes};
+use schema::{Absence, Agent, AgentPresence, GoneAgent, routes};
 
 use super::{is_suffix, unique};
 use crate::cli::client::Client;
@@ -15,14 +15,28 @@ pub(crate) async fn all(client: &mut Client) -> Result<Vec<Raw<Slave>>, Failure>
     Ok(slaves)
 }
 
-/// Finds an agent by id, unique id suffix or unique hostname.
+/// Finds an agent by id, or by a unique id suffix, hostname or address.
 pub(crate) fn find<'a>(agents: &'a [Raw<Slave>], name: &str) -> Result<&'a Raw<Slave>, Failure> {
-    unique("agent", agents, name, |it| &it.id, |it| is_suffix(&it.id, name) || it.hostname == name)
+    let matches = |it: &Raw<Slave>| is_named([&it.id, &it.hostname, address(it)], name);
+    unique("agent", agents, name, |it| &it.id, matches)
 }
 
 /// Like [`find`], in the registry, which also has the agents that have unregistered.
 pub(crate) fn find_entry<'a>(agents: &'a [Agent], name: &str) -> Result<&'a Agent, Failure> {
-    unique("agent", agents, name, |it| &it.id, |it| is_suffix(&it.id, name) || it.hostname == name)
+    let matches = |it: &Agent| is_named([&it.id, &it.hostname, &it.address], name);
+    unique("agent", agents, name, |it| &it.id, matches)
+}
+
+/// Returns the gone agents that match `name`, oldest first.
+pub(crate) async fn gone(client: &mut Client, name: &str) -> Result<Vec<GoneAgent>, Failure> {
+    let list = routes::list_agents().flag(schema::filters::GONE, true);
+    let mut all = client.list(list.returning::<Vec<GoneAgent>>()).await?.value;
+    all.retain(|it| it.id == name || is_named([&it.id, &it.hostname, &it.address], name));
+    Ok(all)
+}
+
+fn is_named([id, hostname, address]: [&str; 3], name: &str) -> bool {
+    is_suffix(id, name) || hostname == name || address == name
 }
 
 /// Fetches the registry, and returns the entry of one agent.
@@ -63,10 +77,8 @@ pub(crate) fn describe_absence(absence: &Absence) -> String {
 
 /// Resolves `name` to the id of a gone agent, or else to that of a current one.
 pub(crate) async fn resolve_gone(client: &mut Client, name: &str) -> Result<String, Failure> {
-    let list = routes::list_agents().flag(schema::filters::GONE, true);
-    let gone = client.list(list.returning::<Vec<schema::GoneAgent>>()).await?;
-    let matches = |it: &schema::GoneAgent| is_suffix(&it.id, name) || it.hostname == name;
-    let found = match unique("agent", &gone[..], name, |it| &it.id, matches) {
+    let gone = gone(client, name).await?;
+    let found = match unique("agent", &gone, name, |it| &it.id, |_| true) {
         Err(Failure::Refused(_)) => {
             find_entry(&client.list(routes::list_agents()).await?, name).map(|it| it.id.clone())
         }

@@ -1,7 +1,8 @@
 //! Resolves command-line names: a full id, an unambiguous abbreviation of one, or a name.
-//! `agent.rs` looks up agents, and `volume.rs` volumes.
+//! `agent.rs` looks up agents, `master.rs` masters, and `volume.rs` volumes.
 
 pub(super) mod agent;
+pub(super) mod master;
 pub(super) mod volume;
 
 use super::output::abbreviate::RESERVATION;

@@ -78,20 +78,25 @@ pub(crate) async fn list(app: &App, request: &ApiRequest) -> Result<Response, Ap
             build!(SharedSetting { from_init: !overlay.contains_key(&name), name, value })
         }))
     };
+    let (pending_agents, unreported_agents) = agents(app, &view);
     let shared = build!(SharedSettings {
         version: settings.version,
         master: merge(initial.master, &settings.flags.master),
         agent: merge(initial.agent, &settings.flags.agent),
-        pending_agents: pending_agents(app, &view),
+        pending_agents,
+        unreported_agents,
     });
     respond::json(request, &shared)
 }
 
-fn pending_agents(app: &App, view: &View) -> BTreeMap<String, PendingSettings> {
+/// Returns the connected agents that lack a setting, and those of which that is not known yet.
+fn agents(app: &App, view: &View) -> (BTreeMap<String, PendingSettings>, Vec<String>) {
     let (reports, wanted) =
         (app.settings.agents.lock().clone(), &view.state.settings().flags.agent);
-    let connected = view.state.agents().filter(|it| view.is_connected(&it.id));
-    let all = connected.filter_map(|agent| {
+    let connected = || view.state.agents().filter(|it| view.is_connected(&it.id));
+    let unreported = connected().filter(|it| !wanted.is_empty() && !reports.contains_key(&it.id));
+    let unreported = unreported.map(|it| it.info.hostname.clone()).take(PENDING_AGENTS_MAX);
+    let all = connected().filter_map(|agent| {
         let report = Option::as_ref(reports.get(&agent.id)?);
         let mut found = pending(report.unwrap_or(&Applied::default()), wanted)?;
         if report.is_none() {
@@ -101,7 +106,7 @@ fn pending_agents(app: &App, view: &View) -> BTreeMap<String, PendingSettings> {
     });
     // The limit must not hide a failure behind agents that only await a restart.
     let (failed, waiting): (Vec<_>, Vec<_>) = all.partition(|it| it.1.error.is_some());
-    failed.into_iter().chain(waiting).take(PENDING_AGENTS_MAX).collect()
+    (failed.into_iter().chain(waiting).take(PENDING_AGENTS_MAX).collect(), unreported.collect())
 }
 
 pub(crate) async fn change(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {

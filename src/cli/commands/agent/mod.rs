@@ -13,6 +13,7 @@ mod reconcile;
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
+use edge::version::Release;
 use proto::convert::render::Summary;
 use schema::mesos::{Raw, Slave};
 use schema::routes::{self, Endpoint};
@@ -31,9 +32,10 @@ use crate::exit::Failure;
 use self::reconcile::Reconcile;
 
 /// Subcommands that make `holdfast agent` an operator command rather than the agent process.
-pub(crate) const SUBCOMMANDS: [&str; 10] = [
+pub(crate) const SUBCOMMANDS: [&str; 11] = [
     "list",
     "inspect",
+    "wait",
     "drain",
     "deactivate",
     "reactivate",
@@ -64,6 +66,9 @@ pub(crate) enum Command {
         /// Agent (id, id suffix or hostname)
         agent: String,
     },
+    /// Wait until an agent is connected, as after a restart
+    #[command(after_help = "Example: holdfast agent wait S0 --ready")]
+    Wait(super::wait::agent::Wait),
     /// Deactivate an agent and kill its tasks; its reservations and volumes remain
     #[command(after_help = "Example: holdfast agent drain S0 --wait")]
     Drain(drain::Drain),
@@ -114,6 +119,7 @@ pub(crate) async fn run(
             view.show(client, output, async |client| list(client, agents.clone()).await).await
         }
         Command::Inspect { agent } => inspect(client, &agent, output).await,
+        Command::Wait(flags) => Box::pin(flags.run(client, output)).await,
         Command::Reconcile(reconcile) => {
             let slaves = all(client).await?;
             reconcile.run(client, output, &find(&slaves, &reconcile.agent)?.id).await
@@ -121,14 +127,15 @@ pub(crate) async fn run(
         Command::SetPrincipal(command) => lifecycle::set_principal(client, output, command).await,
         Command::Drain(drain) => drain.run(client, output).await,
         Command::Deactivate(change) => {
-            let id = entry(client, &change.agent).await?.id;
+            let Agent { id, activation, .. } = entry(client, &change.agent).await?;
             let call = mesos_call!(deactivate_agent, DeactivateAgent { agent_id: agent_id(&id) });
-            change.execute(client, output, call, &id, "deactivated").await
+            let changed = activation == AgentActivation::Active;
+            change.execute(client, output, call, &id, ("deactivated", changed)).await
         }
         Command::Reactivate(change) => {
             let id = entry(client, &change.agent).await?.id;
             let call = mesos_call!(reactivate_agent, ReactivateAgent { agent_id: agent_id(&id) });
-            change.execute(client, output, call, &id, "active").await
+            change.execute(client, output, call, &id, ("active", true)).await
         }
         Command::Adopt(adopt) => adopt.run(client, output).await,
         Command::ReleaseDisk { root } => disks::release(&root, output),
@@ -149,7 +156,9 @@ pub(super) async fn with_resources(
         for key in ["presence", "unreachable_in", "absent_since", "activation", "drain", "status"] {
             slave.json[key] = json[key].clone();
         }
-        slave.json["absence"] = json["absence"].clone();
+        for key in ["absence", "release"] {
+            slave.json[key] = json[key].clone();
+        }
         slave.json["state"] = json!(state(&entry));
         Ok((entry, slave))
     };
@@ -216,11 +225,25 @@ async fn list(client: &mut Client, agents: Endpoint<Vec<Agent>>) -> Result<Listi
             absence,
             unreserved,
             version,
-            it.hostname
+            it.hostname,
+            release(it).unwrap_or_default()
         ]
     });
-    let columns = "ID, STATE, ADDRESS, RESOURCES, VOLUMES, ABSENCE | UNRESERVED, VERSION, HOST";
-    Ok(Listing::new(columns, rows, json!(slaves)).stale_if(is_stale))
+    let columns =
+        "ID, STATE, ADDRESS, RESOURCES, VOLUMES, ABSENCE | UNRESERVED, VERSION, HOST, RELEASE";
+    let mut listing = Listing::new(columns, rows, json!(slaves));
+    // The releases take room only during an upgrade.
+    if slaves.iter().filter_map(release).any(|it| Release::of(it) != Some(Release::own())) {
+        let first_hidden = listing.default_columns;
+        listing.headers[first_hidden..].rotate_right(1);
+        listing.rows.iter_mut().for_each(|row| row[first_hidden..].rotate_right(1));
+        listing.default_columns += 1;
+    }
+    Ok(listing.stale_if(is_stale))
+}
+
+fn release(agent: &Raw<Slave>) -> Option<&str> {
+    agent.json["release"].as_str()
 }
 
 async fn inspect(client: &mut Client, name: &str, output: Output) -> Result<(), Failure> {
@@ -249,6 +272,7 @@ async fn inspect(client: &mut Client, name: &str, output: Output) -> Result<(), 
         ("drain", drain),
         ("address", Some(address(agent).to_owned())),
         ("host", Some(agent.hostname.clone())),
+        ("release", release(agent).map(str::to_owned)),
         ("total", Some(resource::summary(&agent.resources))),
         ("unreserved", Some(resource::summary(&agent.unreserved_resources))),
     ];
