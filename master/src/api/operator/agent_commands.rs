@@ -18,6 +18,7 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::admin::{self, agent_not_found};
 use crate::api::write::advised::check_advised;
 use crate::auth::{Action, Forbidden};
+use crate::leader::Consistency;
 use crate::state::command::CommandKind;
 
 /// Nanoseconds per second.
@@ -37,12 +38,39 @@ pub(crate) async fn call(
     request: &ApiRequest,
     call: Call,
 ) -> Result<Response, ApiError> {
-    let options = Options::of(request)?;
+    let mut options = Options::of(request)?;
     let command = AgentCommand::of(call)?;
     request.set_command(&command.kind);
     authorize(app, request, &command)?;
     check_advised(app, request, &options, &command.kind).await?;
+    if request.flag("if_empty")? {
+        let version = check_empty(app, request, &command).await?;
+        options.if_version = options.if_version.or(version);
+    }
     admin::execute(app, request, options, command.agent_id, command.kind).await
+}
+
+/// Refuses to remove an agent that has a task, or the only copy of a volume. Returns the agent's
+/// resource version, so that the removal fails if a volume is created after this check.
+async fn check_empty(
+    app: &App,
+    request: &ApiRequest,
+    command: &AgentCommand,
+) -> Result<Option<u64>, ApiError> {
+    if !matches!(command.kind, CommandKind::MarkGone { .. }) {
+        return Err(ApiError::bad_request("Only MARK_AGENT_GONE takes 'if_empty'"));
+    }
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let Some(agent) = view.state.agent(&command.agent_id) else { return Ok(None) };
+    let (tasks, volumes) = (agent.tasks.len(), view.state.only_copies(agent).len());
+    if tasks + volumes == 0 {
+        return Ok(Some(agent.resource_version));
+    }
+    let text = format!(
+        "Agent {} is not empty (tasks: {tasks}, volumes without another copy: {volumes})",
+        agent.id
+    );
+    Err(ApiError::conflict(text, "Empty it first, with `holdfast agent drain --move-all`"))
 }
 
 /// Moves an agent to another principal. That hands over all its volumes, so it requires the same

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::calls::{HttpResponse, call, reservation, send};
+use crate::support::calls::{HttpResponse, call, reservation, send, volume};
 use crate::support::{Agent, Cluster, client, get, json, until, until_some};
 
 const UNKNOWN_AGENT: &str = "No agent found with specified ID";
@@ -35,6 +35,37 @@ async fn wait_for_counter(leader: &str, name: &str) {
 
 async fn metric(leader: &str, name: &str) -> f64 {
     json(leader, "/metrics/snapshot").await.unwrap()[name].as_f64().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn if_empty_keeps_an_agent_with_the_only_copy_of_a_volume() {
+    let (_cluster, leader, agent) = cluster(&[]).await;
+    let id = agent.id.as_str();
+    for (name, status) in [("CREATE_VOLUMES", 409), ("DESTROY_VOLUMES", 200)] {
+        let body = json!({"agent_id": {"value": id}, "volumes": [volume("ads", "v", 10.0)]});
+        let operation = json!({"type": name, name.to_lowercase(): body});
+        assert_eq!(call(&leader, "?wait=checkpointed", &operation).await.status / 100, 2, "{name}");
+        let response = call(&leader, "?if_empty=true", &agent_call("MARK_AGENT_GONE", id)).await;
+        assert_eq!(response.status, status, "{}", response.text);
+    }
+    assert_eq!(call(&leader, "?if_empty=true", &agent_call("DRAIN_AGENT", id)).await.status, 400);
+}
+
+/// Like an agent of 0.6.0, that of these tests does not name its release.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_of_an_earlier_release_is_reported_while_it_is_connected() {
+    let (_cluster, leader, agent) = cluster(&[]).await;
+    let listed = json(&leader, "/api/v1/agents").await.unwrap();
+    assert_eq!(listed[0]["release"], "0.6.0 or earlier");
+    let report = json(&leader, "/api/v1/diagnostics").await.unwrap();
+    assert_eq!(report["outdated_agents"][0]["hostname"], "a1", "{report}");
+    let exports = async |line: &str| {
+        let metrics = client().get(format!("http://{leader}/metrics")).send().await.unwrap();
+        metrics.text().await.unwrap().contains(line)
+    };
+    assert!(exports(r#"host="a1",version="0.6.0 or earlier"} 1"#).await);
+    drop(agent);
+    until("no outdated agent", async || exports("\nmaster_agents_outdated 0").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

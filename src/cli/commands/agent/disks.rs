@@ -26,7 +26,9 @@ impl Adopt {
         let id = resolve_gone(client, &self.change.agent).await?;
         let question = format!("Take back agent {id}, and accept its host's certificate again?");
         self.change.mutation.confirm(self.yes, &question)?;
-        self.change.execute(client, output, schema::routes::adopt_agent(&id), &id, "adopted").await
+        self.change
+            .execute(client, output, schema::routes::adopt_agent(&id), &id, ("adopted", true))
+            .await
     }
 }
 

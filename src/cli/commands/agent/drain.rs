@@ -5,13 +5,18 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use proto::mesos::v1::master::call::drain_agent;
-use schema::{AgentActivation, DrainState, MoveState, StartDrain, build, routes};
+use schema::mesos::Raw;
+use schema::{
+    AgentActivation, DrainState, MoveState, StartDrain, StartMove, Volume, VolumeName, build,
+    routes,
+};
 
 use super::lifecycle::{
-    Change, Fate, describe_loss, show, warn_of_reservations, warn_of_unavailable,
+    Change, Fate, describe_loss, is_current, show, warn_of_reservations, warn_of_unavailable,
 };
-use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
+use crate::cli::client::{Client, decode};
+use crate::cli::commands::jobs::{check, follow};
 use crate::cli::commands::volume::moves::{CopyFlags, route};
 use crate::cli::mutation::{duration, millis};
 use crate::cli::output::{Output, cell, human, print_line, print_warnings};
@@ -32,6 +37,7 @@ use crate::progress::Progress;
         .default_value("10mins")
         .default_value_if("move_volumes", "true", "24h")
         .default_value_if("move_reservations", "true", "24h")
+        .default_value_if("move_all", "true", "24h")
 }))]
 #[command(group(ArgGroup::new("moves").multiple(true)))]
 pub(crate) struct Drain {
@@ -46,6 +52,10 @@ pub(crate) struct Drain {
     /// Like --move-volumes, and also move the labelled reservations of other frameworks, each whole
     #[arg(long, group = "moves")]
     move_reservations: bool,
+    /// Like --move-reservations --wait, and then move each remaining volume; repeat the command
+    /// if it is interrupted
+    #[arg(long, group = "moves", conflicts_with_all = ["detach", "mark_gone"])]
+    move_all: bool,
     /// Move everything to this agent (id, id suffix or hostname) [default: chosen for each move]
     #[arg(long, value_name = "AGENT", requires = "moves", conflicts_with = "cancel")]
     to: Option<String>,
@@ -70,6 +80,7 @@ pub(crate) struct Drain {
 
 impl Drain {
     pub(super) async fn run(mut self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        self.move_reservations |= self.move_all;
         self.move_volumes |= self.move_reservations;
         if (self.copy.rate_limit.is_some() || self.copy.keep_source.is_some()) && !self.move_volumes
         {
@@ -86,11 +97,13 @@ impl Drain {
         if let Some(name) = &mut self.to {
             *name = agent::resolve(client, name).await?;
         }
-        if self.mark_gone || self.move_volumes {
+        if self.mark_gone || self.move_volumes && !self.move_all {
             let fate = if self.mark_gone { Fate::Lost } else { Fate::Stays };
             warn_of_reservations(client, &agent, fate, self.move_reservations).await;
         }
-        let question = if self.move_reservations {
+        let question = if self.move_all {
+            format!("Move all services and volumes off agent {id}, and kill its other tasks?")
+        } else if self.move_reservations {
             let then = if self.mark_gone { "permanently remove" } else { "drain" };
             format!("Move the services and labelled reservations off agent {id}, then {then} it?")
         } else if self.mark_gone {
@@ -120,7 +133,7 @@ impl Drain {
             let call =
                 mesos_call!(drain_agent, DrainAgent { agent_id, max_grace_period, mark_gone });
             if is_dry_run {
-                return self.change.execute(client, output, call, id, "draining").await;
+                return self.change.execute(client, output, call, id, ("draining", false)).await;
             }
             mutation.submit(client, call).await?;
         }
@@ -130,10 +143,58 @@ impl Drain {
         if self.move_volumes {
             warn_of_unavailable(client, id).await;
         }
-        match mutation.wait_timeout() {
-            Some(_) => show(output, id, wait_until_drained(client, id, deadline).await?),
-            None => show(output, id, "draining"),
+        let waits = self.move_all || mutation.wait_timeout().is_some();
+        let state =
+            if waits { wait_until_drained(client, id, deadline).await? } else { "draining" };
+        if self.move_all {
+            Box::pin(self.move_rest(client, output, id, deadline)).await?;
         }
+        let mut changed = agent.activation != AgentActivation::Drained || self.mark_gone;
+        if !changed && self.move_volumes {
+            let version = client.get(routes::get_agent(id)).await?.resource_version;
+            changed = self.detach || version != agent.resource_version;
+        }
+        show(output, id, (state, changed))
+    }
+
+    /// Moves the volumes that no drain takes, such as those of unlabelled reservations. No task
+    /// uses them any more, which a move of a single volume requires.
+    async fn move_rest(
+        &self,
+        client: &mut Client,
+        output: Output,
+        id: &str,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let on_agent = routes::list_volumes().query([("agent_id", id)]);
+        let is_movable = |it: &Volume| is_current(it) && !it.unavailable && !it.superseded;
+        let mut volumes = client.list(on_agent).await?.value;
+        volumes.retain(is_movable);
+        // An interrupted run may have left a move running.
+        volumes.sort_by_key(|it| it.move_id.is_none());
+        for volume in volumes {
+            let Volume { agent_id, role, id: name, move_id, .. } = volume;
+            let job = if let Some(number) = move_id {
+                client.get(routes::get_move(number)).await?
+            } else {
+                let body = build!(StartMove {
+                    volume: Some(VolumeName { agent_id, role, id: name.clone() }),
+                    to: self.to.clone(),
+                    bytes_per_second: self.copy.rate_limit,
+                    grace: self.copy.keep_source.map(millis),
+                });
+                // Without `--key`, because a repeat has other volumes left to move.
+                decode(client.execute(routes::start_move(&body).into()).await?)?
+            };
+            print_warnings(&job.warnings);
+            let mut job = Raw { json: job.json(), value: job.value };
+            follow(client, &mut job, MoveState::Finished, deadline).await?;
+            check(&job, MoveState::Finished)?;
+            if !output.is_data() {
+                print_line(&format!("moved {name} {}", route(&job.from, &job.to)))?;
+            }
+        }
+        Ok(())
     }
 
     async fn start_job(
@@ -171,7 +232,7 @@ impl Drain {
             return Err(Failure::Conflict(text));
         }
         let agent = client.get(routes::get_agent(id)).await?;
-        show(output, id, &agent.activation.as_str().to_lowercase())
+        show(output, id, (&agent.activation.as_str().to_lowercase(), true))
     }
 }
 

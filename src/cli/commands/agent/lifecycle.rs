@@ -41,6 +41,9 @@ pub(crate) struct Gone {
     /// Proceed only while `holdfast doctor` advises this
     #[arg(long)]
     lost: bool,
+    /// Proceed only if it has no task and no volume's only copy; succeeds if it is gone already
+    #[arg(long)]
+    if_empty: bool,
 }
 
 /// Flags of `agent set-principal`.
@@ -81,8 +84,19 @@ pub(super) async fn set_principal(
 
 impl Gone {
     pub(super) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
-        let agent = agent::entry(client, &self.change.agent).await?;
-        let only_copies = warn_of_only_copies(client, &agent).await;
+        let name = &self.change.agent;
+        let agent = match agent::entry(client, name).await {
+            Err(unknown @ Failure::Refused(_)) if self.if_empty => {
+                let gone = agent::gone(client, name).await?.pop().ok_or(unknown)?;
+                return show(output, &gone.id, ("gone", false));
+            }
+            found => found?,
+        };
+        let only_copies = if self.if_empty {
+            check_empty(client, &agent).await.map(|()| String::new())?
+        } else {
+            warn_of_only_copies(client, &agent).await
+        };
         warn_of_reservations(client, &agent, Fate::Lost, false).await;
         let (id, host, loss) = (&agent.id, &agent.hostname, describe_loss(&agent));
         if !agent.connected {
@@ -91,16 +105,29 @@ impl Gone {
         let question = format!("{only_copies}Permanently remove agent {id} on {host}, {loss}?");
         self.change.mutation.confirm(self.yes, &question)?;
         let call = mesos_call!(mark_agent_gone, MarkAgentGone { agent_id: agent_id(&agent.id) });
-        self.change
-            .execute(
-                client,
-                output,
-                call.query(self.lost.then_some(("lost", ""))),
-                &agent.id,
-                "gone",
-            )
-            .await
+        let call = call.query(self.lost.then_some(("lost", ""))).flag("if_empty", self.if_empty);
+        self.change.execute(client, output, call, id, ("gone", true)).await
     }
+}
+
+/// Names what keeps an agent from being empty. The masters check too, with the volumes that the
+/// caller may not view, but those of release 0.6.0 ignore `if_empty`.
+async fn check_empty(client: &mut Client, agent: &Agent) -> Result<(), Failure> {
+    let on_agent = routes::list_volumes().query([("agent_id", agent.id.as_str())]);
+    let volumes = client.list(on_agent.flag(ONLY_COPY, true)).await?;
+    let names = volumes.iter().take(WARNINGS_MAX).map(|it| format!("{}/{}", it.role, it.id));
+    let held = match (volumes.len(), agent.tasks) {
+        (0, 0) => return Ok(()),
+        (0, tasks) => count(tasks, "task"),
+        (total, _) => {
+            format!("the only copy of {} ({})", count(total, "volume"), join(names, ", "))
+        }
+    };
+    let (id, host) = (shorten(&agent.id), &agent.hostname);
+    Err(Failure::Conflict(format!(
+        "agent {id} on {host} has {held}; run `holdfast agent drain {id} --move-all`, and restore \
+         or destroy any volume that stays"
+    )))
 }
 
 impl Change {
@@ -111,11 +138,11 @@ impl Change {
         output: Output,
         call: Endpoint<Empty>,
         id: &str,
-        state: &str,
+        outcome: Outcome<'_>,
     ) -> Result<(), Failure> {
         let response = self.mutation.submit(client, call).await?;
         if !self.mutation.is_dry_run() {
-            return show(output, id, state);
+            return show(output, id, outcome);
         }
         let plan = decode::<DryRun>(response)?;
         if let Some(tasks @ 1..) = plan.tasks.filter(|_| !output.is_data()) {
@@ -125,8 +152,11 @@ impl Change {
     }
 }
 
-pub(super) fn show(output: Output, id: &str, state: &str) -> Result<(), Failure> {
-    let data = json!({"agent_id": id, "state": state});
+/// An agent's state after a command, and whether the command has changed anything.
+type Outcome<'a> = (&'a str, bool);
+
+pub(super) fn show(output: Output, id: &str, (state, changed): Outcome<'_>) -> Result<(), Failure> {
+    let data = json!({"agent_id": id, "state": state, "changed": changed});
     print_result(output, &data, &format!("agent {id} is {state}"))
 }
 
@@ -164,7 +194,7 @@ pub(super) async fn warn_of_only_copies(client: &mut Client, agent: &Agent) -> S
     }
 }
 
-fn is_current(volume: &Volume) -> bool {
+pub(super) fn is_current(volume: &Volume) -> bool {
     volume.restorable_for.is_none() && !volume.incoming
 }
 

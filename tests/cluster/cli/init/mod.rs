@@ -5,7 +5,8 @@
 //! - `running.rs`: a cluster that runs on those files
 //! - `addresses.rs`: all masters of that cluster change their addresses
 //! - `self_managed.rs`: masters' tokens and `ca rotate` in that cluster
-//! - `timers.rs`: the timers that must outlast both
+//! - `rolling.rs`: the commands with which a playbook restarts and retires its hosts
+//! - `timers.rs`: the timers that must outlast both, and the report of one that stops
 //! - `credentials.rs`: its secrets are rotated, and teams cannot reach a master's files
 //! - `restores.rs`: its masters are restored in place, and on a new machine
 //! - `guide.rs`: the operations guide's changes to that cluster
@@ -15,6 +16,7 @@ mod credentials;
 mod files;
 mod guide;
 mod restores;
+mod rolling;
 mod running;
 mod self_managed;
 mod settings;
