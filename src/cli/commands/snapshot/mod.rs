@@ -19,6 +19,7 @@ use schema::routes;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
+use crate::cli::commands::init::join::master::restore_alike;
 use crate::cli::output::human::count;
 use crate::cli::output::{Output, print, print_data, print_result, row, table};
 use crate::exit::{self, Failure};
@@ -80,11 +81,14 @@ pub(crate) async fn run(
         }
         Command::Verify { file } => report(output, "is valid:", &file, verify(&file)?),
         Command::Keys { file } => {
-            let keys = client.get(routes::export_keys()).await?.json();
-            save_keys(&file, &format!("{keys:#}\n"))
-                .map_err(|error| Failure::Refused(format!("{}: {error}", file.display())))?;
+            let keys = client.get(routes::export_keys()).await?;
+            let changed = !read_keys(&file).is_some_and(|old| restore_alike(&old, &keys));
+            if changed {
+                save_keys(&file, &format!("{:#}\n", keys.json()))
+                    .map_err(|error| Failure::Refused(format!("{}: {error}", file.display())))?;
+            }
             let text = format!("keys saved to {}; keep the file private", file.display());
-            print_result(output, &json!({"file": file}), &text)
+            print_result(output, &json!({"file": file, "changed": changed}), &text)
         }
         Command::Restore(flags) => Box::pin(restore::run(output, flags)).await,
     }
@@ -131,7 +135,7 @@ fn refused(error: impl std::error::Error) -> Failure {
 /// Writes to a temporary file, verifies it, then renames it into place.
 fn save(output: Output, file: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
-    if holds_keys(file) {
+    if read_keys(file).is_some() {
         let text = "is a keys file, which a restore needs; save the backup under another name";
         return Err(Failure::Refused(format!("{} {text}", file.display())));
     }
@@ -143,11 +147,11 @@ fn save(output: Output, file: &Path, bytes: &[u8]) -> Result<(), Failure> {
     report(output, "saved to", file, verified)
 }
 
-/// Returns whether a file is from `snapshot keys`. For a backup, this reads only the first bytes.
-fn holds_keys(file: &Path) -> bool {
+/// Reads a file if it is from `snapshot keys`. For a backup, this reads only the first bytes.
+fn read_keys(file: &Path) -> Option<schema::MasterFiles> {
     let opened = file.is_file().then(|| std::fs::File::open(file).ok()).flatten();
     let read = |it| serde_json::from_reader::<_, schema::MasterFiles>(std::io::BufReader::new(it));
-    opened.is_some_and(|it| read(it).is_ok_and(|it| !it.files.is_empty()))
+    read(opened?).ok().filter(|it| !it.files.is_empty())
 }
 
 fn report(output: Output, verb: &str, file: &Path, verified: Verified) -> Result<(), Failure> {

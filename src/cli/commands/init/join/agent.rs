@@ -11,7 +11,8 @@ use tls::join::{Authorities, Issued, JoinToken, Purpose, SigningRequest, generat
 use toml_edit::{DocumentMut, Item, value};
 
 use super::{
-    Identity, Joined, Session, allow_for_nat, check_own_files, pending_key, read, refused, send,
+    Identity, Joined, Session, allow_for_nat, check_own_files, masters_port, pending_key, read,
+    refused, send,
 };
 use crate::AGENT;
 use crate::cli::client::error;
@@ -136,7 +137,7 @@ fn config(
     let ip = host.to_string().parse::<IpAddr>().ok();
     let listen = || old.as_ref()?.get("listen")?.as_str()?.parse::<Address>().ok();
     let port = port.or(listen().map(|it| it.port));
-    let port = port.unwrap_or(session.flags.address.port.saturating_add(1));
+    let port = port.unwrap_or_else(|| masters_port(&session.flags.address, masters) + 1);
     let in_place = ip.is_some_and(|it| it.is_loopback());
     let inventory = Inventory { port: port - 1, in_place, ..Inventory::default() };
     let text = configs::agent(&inventory, host, &Paths { files: dir.path("agent"), work_dir });

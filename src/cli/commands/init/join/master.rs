@@ -14,8 +14,8 @@ use toml::{Table, Value};
 use toml_edit::{DocumentMut, value};
 
 use super::{
-    Identity, Joined, SYSTEM_DIR, Session, allow_for_nat, check_own_files, pending_key, read,
-    refused,
+    Identity, Joined, SYSTEM_DIR, Session, allow_for_nat, check_own_files, masters_port,
+    pending_key, read, refused,
 };
 use crate::cli::commands::init::authority::Authority;
 use crate::cli::commands::init::configs::{self, Paths, SECRETS_KEY};
@@ -37,8 +37,7 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
     let old = read(&flags.out, CONFIG, |text| Ok((own_flags(text)?, text.contains(&marker))))?;
     let (old, is_done) = old.unwrap_or_default();
     let work_dir = work_dir(&flags.out, &old)?;
-    let port = flags.port.unwrap_or(flags.address.port);
-    if port > PORT_MAX {
+    if flags.port.is_some_and(|it| it > PORT_MAX) {
         return Err(Failure::Usage(format!("join: a master's port must be at most {PORT_MAX}")));
     }
     let dir = if is_done {
@@ -63,6 +62,7 @@ pub(super) async fn join(session: &Session<'_>, token: &JoinToken) -> Result<Joi
         }
         write_files(&mut dir, &joined, &key, &token.id())?;
         let paths = Paths { files: dir.path("master"), work_dir: work_dir.display().to_string() };
+        let port = flags.port.unwrap_or_else(|| masters_port(&flags.address, &joined.masters));
         let text = config(&joined, port, &paths, old).map_err(refused)?;
         dir.write(CONFIG, &text.replacen('\n', &format!("\n{marker}"), 1))?;
         dir
@@ -159,6 +159,20 @@ fn write_files(
 fn own_flags(text: &str) -> Result<Table, String> {
     let ConfigFile { own, inherited, .. } = ConfigFile::parse(text)?;
     Ok(inherited.into_iter().chain(own).map(|(key, it)| (MASTER.canonical(&key), it)).collect())
+}
+
+/// Returns whether a restore from either of two keys files gives the same master, although each
+/// may be from another leader.
+pub(crate) fn restore_alike(one: &MasterFiles, other: &MasterFiles) -> bool {
+    let portable = |saved: &MasterFiles| {
+        let mut flags = own_flags(&saved.config).ok()?;
+        flags.retain(|name, it| !is_among(MACHINE, name) && !is_per_host(name, it));
+        Some((flags, ConfigFile::parse(&saved.config).ok()?.shared))
+    };
+    // A restore replaces the first name, which is the leader's own host.
+    (&one.files, one.names.get(1..)) == (&other.files, other.names.get(1..))
+        && one.certificate_ttl_seconds == other.certificate_ttl_seconds
+        && portable(one).is_some_and(|it| Some(it) == portable(other))
 }
 
 /// Generates the configuration. It inherits the edits of the leader that fit any host, and those of

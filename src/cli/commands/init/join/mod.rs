@@ -27,9 +27,10 @@ use toml_edit::{DocumentMut, value};
 
 use super::access::Credential;
 use super::directory::Directory;
-use super::inventory::Host;
+use super::inventory::{Host, PORT_MAX};
 use crate::cli::client::{Client, decode, error};
 use crate::cli::output::{Output, print, print_data};
+use crate::document;
 use crate::exit::Failure;
 use crate::flags::shared::Kind;
 
@@ -44,14 +45,14 @@ pub(crate) struct Join {
     /// Any master, as HOST or HOST:PORT
     #[arg(value_name = "MASTER", value_parser = master_address)]
     address: Address,
-    /// Output of `holdfast token create`
+    /// Output of `holdfast token create`, or - to read it from standard input
     #[arg(long, env = "HOLDFAST_TOKEN", hide_env_values = true)]
     token: String,
     /// Directory for the host's files; any other than the default also gets the work directory
     #[arg(long, value_name = "DIR", default_value = SYSTEM_DIR)]
     out: PathBuf,
-    /// Port of the new master, or else of the agent [default: that of MASTER; for an agent, as
-    /// before or that port + 1]
+    /// Port of the new master, or else of the agent [default: that of the masters; for an agent,
+    /// as before or that port + 1]
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     port: Option<u16>,
 }
@@ -81,8 +82,10 @@ struct Session<'a> {
 
 /// Runs the command.
 pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
-    let token: JoinToken =
-        flags.token.parse().map_err(|reason| Failure::Usage(format!("join: {reason}")))?;
+    let is_piped = flags.token == "-";
+    let text = if is_piped { document::text(Path::new("-")) } else { Ok(flags.token.clone()) };
+    let token = text.and_then(|it| it.parse::<JoinToken>());
+    let token = token.map_err(|reason| Failure::Usage(format!("join: {reason}")))?;
     let master = &flags.address;
     let (authorities, remote) = fetch_authorities(master).await.map_err(|reason| {
         refused(format!("cannot read the certificate authority of {master}: {reason}"))
@@ -111,7 +114,9 @@ pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
     let next: Vec<_> = all.iter().flat_map(|it| it.next.clone()).collect();
     if output.is_data() {
         let written: Vec<_> = all.iter().flat_map(|it| &it.written).collect();
-        return print_data(output, &json!({"host": all[0].host, "written": written, "next": next}));
+        let (host, changed) = (&all[0].host, !written.is_empty());
+        let data = json!({"host": host, "changed": changed, "written": written, "next": next});
+        return print_data(output, &data);
     }
     let summary: Vec<_> = all.into_iter().map(|it| it.summary).collect();
     print(&format!("{}\n\nNext:\n  {}\n", summary.join("\n"), next.join("\n  ")))
@@ -242,6 +247,13 @@ const fn other(kind: Kind) -> Kind {
     }
 }
 
+/// Returns the port of the masters. The address that was given may be that of a load balancer.
+fn masters_port(given: &Address, masters: &[String]) -> u16 {
+    let ports = masters.iter().filter_map(|it| Some(it.parse::<Address>().ok()?.port));
+    let ports = ports.filter(|it| *it <= PORT_MAX);
+    ports.clone().find(|it| *it == given.port).or(ports.min()).unwrap_or(MASTER_PORT)
+}
+
 /// The key of a join that has not finished.
 fn pending_key(kind: Kind) -> String {
     format!("joining-{kind}-key.pem")
@@ -313,6 +325,14 @@ fn refused(reason: impl std::fmt::Display) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_port_of_a_load_balancer_is_not_taken() {
+        let masters = ["a:6000", "b:5060"].map(String::from);
+        for (given, port) in [("balancer:443", 5060), ("a:6000", 6000), ("b.example:5060", 5060)] {
+            assert_eq!(masters_port(&given.parse().unwrap(), &masters), port, "{given}");
+        }
+    }
 
     #[test]
     fn the_files_of_another_host_are_no_finished_join() {
