@@ -54,8 +54,13 @@ pub(crate) fn toml(text: &str) -> Result<toml::Table, String> {
 }
 
 fn yaml(text: &str) -> Result<Value, String> {
-    let mut documents = serde_saphyr::from_str_multiple::<Value, Vec<Value>>(text)
-        .map_err(|error| format!("invalid YAML: {}", error.original_error()))?;
+    // Many operations may share one anchor. Other limits bound what the aliases expand to.
+    let options = serde_saphyr::options! {
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+    };
+    let mut documents =
+        serde_saphyr::from_str_multiple_with_options::<Value, Vec<Value>>(text, options)
+            .map_err(|error| format!("invalid YAML: {}", error.original_error()))?;
     documents.retain(|document| !document.is_null());
     match <[Value; 1]>::try_from(documents) {
         Ok([document]) => Ok(document),
@@ -76,6 +81,15 @@ mod tests {
         for text in [r#"{"a": "b=c"}"#, "# note\na: b=c", "---\na: b=c\n---\n", "a = 'b=c'"] {
             assert_eq!(parse(text, ""), Ok(serde_json::json!({"a": "b=c"})), "{text}");
         }
+    }
+
+    #[test]
+    fn aliases_are_limited_by_what_they_expand_to() {
+        let many = format!("- &a {{role: db}}\n{}", "- *a\n".repeat(1_000));
+        assert_eq!(parse(&many, "yaml").unwrap()[1_000]["role"], "db");
+        let level = |it| format!("- &a{} [{}]\n", it + 1, format!("*a{it}, ").repeat(10));
+        let nested = format!("- &a0 x\n{}", (0..12).map(level).collect::<String>());
+        assert!(parse(&nested, "yaml").unwrap_err().starts_with("invalid YAML"));
     }
 
     #[test]

@@ -90,7 +90,9 @@ pub(super) fn join(texts: &[(PathBuf, String)], role: Option<&Role>) -> Result<F
         documents.push(text);
         all.extend(items);
     }
-    Ok(File::Desired(documents.join("\n---\n"), all))
+    // After the marker of a document's end, the next file may start with anything that it could
+    // start with alone, such as `%YAML 1.2`.
+    Ok(File::Desired(documents.join("\n...\n"), all))
 }
 
 fn parse(path: &Path, source: &str, role: Option<&Role>) -> Result<File, Failure> {
@@ -152,6 +154,7 @@ mod tests {
             assert!(with(skipped, "[").unwrap_err().text().contains("has no file"));
         }
         let yaml = "---\nvolumes: [{id: a, role: db, size: 64}] # no newline";
+        with("ab.yaml", "%YAML 1.2\n---\nvolumes: []\n...\n").unwrap();
         with("b.toml", "[[volumes]]\nid = 'b'\nrole = 'db'\nsize = 64").unwrap();
         let Ok(File::Desired(text, items)) = with("a.yaml", yaml) else { panic!("not joined") };
         assert_eq!(Vec::from_iter(items.iter().map(|it| it.name.name.as_str())), ["a", "b"]);
