@@ -119,7 +119,7 @@ class Instance:
         with self.session:
             self.session.kill()
         self.session = None
-        time.sleep(1)
+        time.sleep(0.25)
         return False
 
     def read(self) -> list[str]:
@@ -136,13 +136,13 @@ def stores() -> dict[str, Masters | Instance]:
 
 
 def write_forever(store: Masters | Instance, log: Path) -> None:
-    """Repeats each record until it is acknowledged, and then logs its number and its delay."""
+    """Repeats each record until it is acknowledged, and logs its number, delay and time of day."""
     with log.open("a", buffering=1) as file:
         for number in itertools.count(len(log.read_text().splitlines()) + 1):
             begin = time.monotonic()
             while not store.write(number):
                 pass
-            file.write(f"{number} {time.monotonic() - begin:.3f}\n")
+            file.write(f"{number} {time.monotonic() - begin:.3f} {time.strftime('%T')}\n")
             time.sleep(store.interval)
 
 
@@ -192,12 +192,12 @@ def check(directory: Path) -> None:
                 sys.exit(f"{name}: no write is acknowledged; see {directory / 'errors'}")
             time.sleep(0.2)
         stored = set(store.read())
-        if lost := [number for number, _ in records if number not in stored]:
+        if lost := [number for number, *_ in records if number not in stored]:
             sys.exit(f"{name}: {len(lost)} acknowledged records are lost, from number {lost[0]}")
         checked = int(position.read_text()) if position.exists() else 0
-        pause = max(float(delay) for _, delay in records[checked:])
+        pause, end = max((float(delay), end) for _, delay, end in records[checked:])
         position.write_text(str(len(records)))
-        print(f"{name}: {len(records)} records kept, longest pause {pause:.2f} s")
+        print(f"{name}: {len(records)} records kept, longest pause {pause:.2f} s at {end}")
 
 
 def stop(directory: Path) -> None:
