@@ -10,9 +10,7 @@ use schema::{CreateMasterToken, CreateToken, CreatedToken, TokenStatus};
 use tls::join::{JoinToken, Purpose};
 
 use super::issuer::IssuerFiles;
-use super::{
-    authorize_control, body, check_not_master, propose, refuse_options, refused, wall_time,
-};
+use super::{authorize_control, body, propose, refuse_options, refused, wall_time};
 use crate::api::app::App;
 use crate::api::render::{respond, unversioned};
 use crate::api::request::ApiRequest;
@@ -46,9 +44,6 @@ fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
 pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let body: CreateToken = body(request).await?;
     authorize(app, request)?;
-    if let Some(host) = body.host.as_deref().map(host).transpose()? {
-        check_not_master(app, &host).map_err(|refusal| refused(app, request, refusal))?;
-    }
     let (text, token) = prepare(app, request, body, Purpose::Agent).await?;
     commit(app, request, &text, token).await
 }

@@ -201,8 +201,8 @@ impl TokenRefusal {
                 "Get a new one with `holdfast token create`"
             }
             Self::MasterHost(_) => {
-                "For an agent beside a master, run `holdfast join` there with a token without \
-                 --host. A cluster from 0.5.0 or earlier needs `holdfast init convert` first"
+                "For an agent beside a master, run `holdfast join` on that master's host. A \
+                 cluster from 0.5.0 or earlier needs `holdfast init convert` first"
             }
             Self::AgentHost(..) => {
                 "If that agent has lost its key, use `holdfast token create --agent`"

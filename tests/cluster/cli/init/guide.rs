@@ -144,17 +144,19 @@ impl Secured {
         foreign.pin = "0".repeat(64);
         let (foreign, taken) =
             (foreign.to_string(), self.work.run("token create --host 127.0.0.4"));
+        // Only a host that presents that master's certificate may use this one.
+        let of_master = self.work.run("token create --host 127.0.0.3");
         for (token, cause) in [
             (used, "already been used"),
             (expired, "has expired"),
             (&used[1..], "mistyped"),
             (&foreign, "another certificate authority"),
             (&taken, "is the host of agent"),
+            (&of_master, "is the host of a master"),
         ] {
             self.work.assert_fails(&self.join_line("127.0.0.1", token, "refused"), cause);
             assert!(!self.work.path("refused").exists(), "{cause}");
         }
-        self.work.assert_fails("token create --host 127.0.0.3", "is the host of a master");
         self.work.assert_fails("token create --credential out/clients/join.json", "join tokens");
         self.work.assert_fails("server add 9 127.0.0.6:1", "a joined agent");
     }
