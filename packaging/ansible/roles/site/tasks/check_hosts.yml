@@ -1,5 +1,12 @@
 ---
 # Changes nothing. Finds out what each host has, and whether a cluster is still to be formed.
+- name: Refuse --check
+  ansible.builtin.assert:
+    that: not ansible_check_mode
+    fail_msg: site does not support --check, because its later steps depend on the earlier ones.
+    quiet: true
+  run_once: true
+
 - name: Refuse an even number of masters
   ansible.builtin.assert:
     that: holdfast_master_hosts | length is odd
