@@ -45,7 +45,8 @@ const LAYERS: [(&str, &str); 18] = [
     ),
     (
         "agent/src/exec/isolation",
-        "limits capabilities rlimits cgroup disk mounts enter entry dns runtime host freeze usage",
+        "limits capabilities rlimits cgroup supervisors disk mounts enter entry dns runtime host \
+         freeze usage",
     ),
     (
         "agent/src/exec/runner",

@@ -125,7 +125,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     }
     // 5. Stop unrecorded processes, which could otherwise write to a volume beside its next user.
     stop_unknown(work_dir, &isolation, &durable)?;
-    isolation.supervisors.adopt(work_dir);
+    isolation.adopt_supervisors(work_dir);
     durable.agent_id.take_if(|_| forgets_agent_id);
     if let Some(cluster_id) = &config.join_cluster {
         join_cluster(cluster_id, &mut durable, &checkpoint)?;

@@ -143,6 +143,13 @@ impl Isolation {
         Self::recorded(run_dir).cgroup_of(run_dir).or_else(|| self.cgroup_of(run_dir))
     }
 
+    /// Moves the running tasks of an earlier agent out of this one's cgroup.
+    pub(crate) fn adopt_supervisors(&self, work_dir: &Path) {
+        let uses_v2 =
+            |run_dir: &Path| Self::recorded(run_dir).cgroups.is_some_and(|it| it.is_unified);
+        self.supervisors.adopt(work_dir, uses_v2);
+    }
+
     /// Stores the settings of a run, for an agent that restarts with other flags.
     pub(crate) fn record(&self, run_dir: &Path) -> io::Result<()> {
         if *self == Self::default() { Ok(()) } else { write_file(&run_dir.join(RECORD_FILE), self) }

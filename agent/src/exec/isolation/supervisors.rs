@@ -10,7 +10,6 @@ use tracing::{info, warn};
 
 use super::cgroup::write;
 use super::context;
-use super::host::Isolation;
 use crate::exec::run_dir::{Claim, live_runs, run_directory};
 use crate::exec::system::process;
 
@@ -58,8 +57,8 @@ impl SupervisorCgroup {
     }
 
     /// Moves the running supervisors that an earlier agent has left in this one's cgroup, with
-    /// their descendants.
-    pub(crate) fn adopt(&self, work_dir: &Path) {
+    /// their descendants. `uses_v2` tells whether the tasks of a run have v2 cgroups of their own.
+    pub(super) fn adopt(&self, work_dir: &Path, uses_v2: impl Fn(&Path) -> bool) {
         if self.0.is_empty() {
             return;
         }
@@ -70,7 +69,7 @@ impl SupervisorCgroup {
             let mut all = process::with_descendants(table, supervisor.clone());
             // On v2, moving a process that is just joining its task's cgroup would take it out
             // again. It joins before it has a child, and then needs no help.
-            if Isolation::recorded(run_dir).cgroups.is_some_and(|it| it.is_unified) {
+            if uses_v2(run_dir) {
                 let has_child = |pid: &u32| table.iter().any(|it| it.parent == *pid);
                 all.retain(|pid| supervisor.contains(pid) || has_child(pid));
             }
