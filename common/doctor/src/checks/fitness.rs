@@ -135,7 +135,8 @@ const fn advice(cause: Cause) -> &'static str {
             "if the agent runs, open its port to all masters and check its certificate; otherwise \
              it needs up to 15 s to leave a silent leader"
         }
-        Cause::SecretsKey => "copy the file of --secrets-key from a master that has the key",
+        // Only the master knows the remedy. A copy could overwrite the new key of a rotation.
+        Cause::SecretsKey => "repair the file of its --secrets-key as this finding says",
         Cause::DiskFull => "free space on the disk of its --work-dir, or enlarge the disk",
         Cause::DiskStalled => "check the kernel log and the storage device",
         Cause::Diverged => "test the memory and the disk of its machine",
