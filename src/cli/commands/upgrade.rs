@@ -168,7 +168,8 @@ fn show(output: Output, servers: &[ServerStatus], agents: &[Host]) -> Result<(),
     }
     if !unknown.is_empty() {
         text += &format!(
-            "the release of {} is unknown; a leader from 0.7.0 on knows those of connected agents\n",
+            "the release of {} is unknown; only a leader from 0.7.0 on knows it, and only while \
+             the agent is connected\n",
             count(unknown.len(), "agent")
         );
     }

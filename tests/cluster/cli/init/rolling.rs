@@ -35,6 +35,9 @@ impl Secured {
         self.stop("master", MASTER);
         self.work.assert_fails("server wait --timeout 0s", "2 on 127.0.0.2 does not answer");
         self.work.run("server wait 127.0.0.1");
+        self.work.assert_fails("doctor --wait 1s", "problem");
+        self.work.run(&format!("server remove {MASTER} --dry-run"));
+        self.work.run(&format!("token create --for master --replaces {MASTER}"));
         self.start("master", MASTER);
         let back = self.data(&format!("server wait {MASTER} --spare --release {HOLDFAST_VERSION}"));
         assert_eq!(back["masters"][0]["needs_restart"], false, "{back}");
