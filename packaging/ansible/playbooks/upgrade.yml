@@ -1,5 +1,5 @@
 ---
-# Installs holdfast_package, and restarts the processes that run another release. Tasks keep running.
+# Installs holdfast_package, and restarts the processes that run another release, but no task.
 - name: Check the inventory
   ansible.builtin.import_playbook: inventory.yml
 

@@ -37,8 +37,8 @@
     - kind: agent
       unit: "{{ holdfast_units.stdout_lines[1] }}"
       members: >-
-        {{ holdfast_own_agents
-        + holdfast_gone.stdout | from_json | selectattr('hostname', 'eq', holdfast_address) | list }}
+        {{ holdfast_own_agents + holdfast_gone.stdout | from_json
+        | selectattr('hostname', 'eq', holdfast_address) | list }}
   loop_control: {label: "{{ item.kind }}"}
 
 - name: Check the masters

@@ -18,7 +18,8 @@
 - name: Note whether the host needs the package
   ansible.builtin.set_fact:
     holdfast_old_version: "{{ installed.version }}"
-    holdfast_installs: "{{ installed != {'status': 'installed', 'version': holdfast_package_version} }}"
+    holdfast_installs: >-
+      {{ installed != {'status': 'installed', 'version': holdfast_package_version} }}
   vars:
     installed: "{{ holdfast_queried.stdout | default('{\"version\": \"\"}', true) | from_json }}"
 

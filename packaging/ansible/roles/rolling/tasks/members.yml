@@ -55,11 +55,11 @@
   ansible.builtin.set_fact:
     holdfast_servers: "{{ servers }}"
     holdfast_own_masters: >-
-      {{ hosts | zip(known) | selectattr(0, 'eq', holdfast_address) | map('last') | list }}
+      {{ addresses | zip(known) | selectattr(0, 'eq', holdfast_address) | map('last') | list }}
     holdfast_own_agents: "{{ agents | selectattr('hostname', 'eq', holdfast_address) | list }}"
   vars:
     servers: "{{ holdfast_lists.results[0].stdout | from_json }}"
     agents: "{{ holdfast_lists.results[1].stdout | from_json }}"
     known: "{{ servers | selectattr('advertise') | list }}"
-    hosts: >-
+    addresses: >-
       {{ known | map(attribute='advertise') | map('regex_replace', '^\[|\]?:\d+$', '') | list }}

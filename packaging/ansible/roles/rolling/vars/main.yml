@@ -4,7 +4,8 @@ holdfast_is_agent: "{{ inventory_hostname in holdfast_agent_hosts }}"
 
 holdfast_wait_flags: [--timeout, "{{ holdfast_timeout }}s"]
 holdfast_server_wait: "{{ holdfast_cli + ['server', 'wait'] + holdfast_wait_flags }}"
-holdfast_agent_wait: "{{ holdfast_cli + ['agent', 'wait', holdfast_address] + holdfast_wait_flags }}"
+holdfast_agent_wait: >-
+  {{ holdfast_cli + ['agent', 'wait', holdfast_address] + holdfast_wait_flags }}
 holdfast_spare: "{{ [] if holdfast_allow_outage | bool else ['--spare'] }}"
 holdfast_ready: "{{ ['--ready'] if holdfast_wait_for_instances | bool else [] }}"
 
