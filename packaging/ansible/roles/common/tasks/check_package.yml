@@ -32,7 +32,7 @@
     that: fields.name == 'holdfast' and fields.arch == holdfast_architecture.stdout
     fail_msg: >-
       {{ holdfast_package }} is {{ fields.name }} for {{ fields.arch }}, but
-      {{ inventory_hostname }} needs holdfast for {{ holdfast_architecture.stdout }}.
+      {{ inventory_hostname }} needs Holdfast for {{ holdfast_architecture.stdout }}.
     quiet: true
   vars:
     fields: "{{ holdfast_package_fields.stdout | from_json }}"

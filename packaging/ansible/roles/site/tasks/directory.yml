@@ -1,6 +1,6 @@
 ---
 # Root may not change the owner of a directory on NFS, so a writable one stays as it is.
-- name: Check that the user holdfast can write to {{ holdfast_writable }}
+- name: Check that Holdfast's user can write to {{ holdfast_writable }}
   ansible.builtin.command:
     argv: [runuser, -u, holdfast, --, test, -w, "{{ holdfast_writable }}"]
   become: true
@@ -8,7 +8,7 @@
   changed_when: false
   failed_when: holdfast_access.rc not in [0, 1]
 
-- name: Give the user holdfast the directory {{ holdfast_writable }}
+- name: Give Holdfast's user the directory {{ holdfast_writable }}
   ansible.builtin.file:
     path: "{{ holdfast_writable }}"
     state: directory
