@@ -161,7 +161,16 @@ def backups_work_with_root_squash(site, masters_export, services_export):
     site.on(1, "systemctl restart holdfast-master")
     until(site, 1, "ls /mnt/master-backups/*.snap")
     expect("Permission denied" in refusal(site, 1, "cat /mnt/master-backups/*.snap"), True)
-    site.on(1, "for it in /mnt/master-backups/*.snap; do holdfast snapshot verify $it; done")
+    keys = site.control("holdfast snapshot keys cluster.keys >&2; cat cluster.keys")
+    script = """
+    (umask 077; cat >/run/cluster.keys)
+    for it in /mnt/master-backups/*.snap; do
+      holdfast snapshot verify $it
+      holdfast snapshot inspect $it
+    done
+    holdfast drill restore /mnt/master-backups --keys /run/cluster.keys
+    """
+    site.on(1, script, keys)
 
 
 def the_journal_has_priorities(site):
