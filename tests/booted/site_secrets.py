@@ -26,7 +26,8 @@ class Watch:
     """Samples the arguments and environments of all processes, for the duration of a `with`."""
 
     def __init__(self, site):
-        self.site, self.seen, self.is_done = site, set(), threading.Event()
+        self.site, self.is_done = site, threading.Event()
+        self.seen = {"cmdline": set(), "environ": set()}
         self.program = site.home / "recorder"
         write(self.program, RECORDER, 0o755)
         self.thread = threading.Thread(target=self.sample)
@@ -45,29 +46,34 @@ class Watch:
             with contextlib.suppress(OSError):
                 for members in self.site.cgroups.rglob("cgroup.procs"):
                     for pid in members.read_text().split():
-                        for name in ("cmdline", "environ"):
+                        for name, seen in self.seen.items():
                             with contextlib.suppress(OSError):
-                                self.seen.add(Path("/proc", pid, name).read_bytes())
+                                seen.add(Path("/proc", pid, name).read_bytes())
 
-    def check(self, output, hosts, given=()):
-        """Fails if a secret is in a playbook's output, a process list or a host's journal."""
+    def check(self, output, hosts, given=(), variables=()):
+        """Fails if a secret is in a playbook's output, a process list or a host's journal. The
+        secrets in `variables` are restic's, which takes them from its environment."""
         home = self.site.home
         tokens = re.findall(r'"token": *"([^"]+)"', (home / "tokens").read_text())
         operator = json.loads((home / ".config/holdfast/imported/production.json").read_text())
         files = "".join(self.site.on(n, f"{KEYS}; {CONTEXTS}") for n in hosts)
         # The first line of a private key starts with its algorithm, so only its end is secret.
         words = [it[-24:] for it in re.findall(r"[\w+/]{32,}", files)]
-        assert tokens and words and any(b"ansible-playbook" in it for it in self.seen)
+        arguments, environments = (
+            b"".join(it).decode(errors="replace") for it in self.seen.values()
+        )
+        assert tokens and words and "ansible-playbook" in arguments
         contents = re.findall(r'"content": "((?:[A-Za-z0-9+/=]{4})+)"', output)
         places = {
             "the output": output,
             "a file in the output": b"".join(map(base64.b64decode, contents)).decode(),
-            "a process list": b"".join(self.seen).decode(errors="replace"),
+            "a process list": arguments,
+            "an environment": environments,
             "a command line": (home / "commands").read_text(),
             **{f"the journal of host {n}": text for n, text in self.site.journals()},
         }
-        secrets = {*tokens, operator["secret"], *words, *given}
+        secrets = {*tokens, operator["secret"], *words, *given, *variables}
         for place, text in places.items():
-            for secret in secrets:
+            for secret in secrets - set(variables if text is environments else ()):
                 assert secret not in text, f"{place} has {secret}"
         print(f"none of {len(secrets)} secrets is in the output, a process list or a journal")
