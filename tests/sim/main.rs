@@ -126,7 +126,7 @@ fn absences() {
 /// Runs a few seeds in which healing cures a machine, rescues instances, and stops.
 #[test]
 fn healing() {
-    let runs = seeds::run([8, 10, 16, 17, 24].map(|it| routine::FIRST_HEALING_SEED + it), 1);
+    let runs = seeds::run([8, 10, 24, 113, 115, 121].map(|it| routine::FIRST_HEALING_SEED + it), 1);
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_HEALING);
 }

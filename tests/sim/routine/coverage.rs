@@ -76,7 +76,7 @@ pub(crate) const REQUIRED_OF_ABSENCES: [&str; 15] = [
 ];
 
 /// The same for the seeds of healing that run by default.
-pub(crate) const REQUIRED_OF_HEALING: [&str; 10] = [
+pub(crate) const REQUIRED_OF_HEALING: [&str; 11] = [
     "cured machines",
     "rescues of Dead from Backup",
     "rescues of Dead from Members",
@@ -87,6 +87,7 @@ pub(crate) const REQUIRED_OF_HEALING: [&str; 10] = [
     "faults of a master in a report",
     "faults of a master in a rescue",
     "second absences",
+    "refused for the limit of cycles",
 ];
 
 #[derive(Debug)]
