@@ -23,6 +23,10 @@ SIMULATION = Build("simulation", "sim_tests --no-run")
 
 LOOP = Need("losetup --find", "no loop device is available")
 XFS = Need("grep -qw xfs /proc/filesystems || modprobe -n xfs", "the kernel has no XFS")
+OVERLAY = Need(
+    "grep -qw overlay /proc/filesystems || modprobe -n overlay", "the kernel has no overlayfs"
+)
+CGROUP2 = Need("findmnt -t cgroup2", "cgroup v2 is not mounted")
 AMD64 = Need('[ "$(uname -m)" = x86_64 ]', "the machine is not x86-64")
 NOT_INSTALLED = Need(
     "[ ! -e /usr/bin/holdfast ] && [ ! -e /etc/holdfast ]",
@@ -88,6 +92,13 @@ def hdfs_service(service: str) -> Check:
     steps = ["update", "move", "replace", "loss", "delete", "drain", "stop"]
     arguments = " ".join(f"{service}:{step}" for step in steps)
     return workload(f"hdfs-{service}", 60, f"hdfs {arguments}", ALONE)
+
+
+def booted(scenario: str, commit: str = "") -> Check:
+    """A scenario of tests/booted/run. With a commit, it also gets the package of that release."""
+    name = f"booted/{scenario.replace('_', '-')}"
+    check = Check(name, f"booted {scenario} {commit}", ALONE, WITH_DOCS, needs=(OVERLAY, CGROUP2))
+    return with_release(commit, check) if commit else check
 
 
 # The checks start in this order. Those that run side by side begin with the long ones, so that
@@ -205,6 +216,9 @@ CHECKS = [
         WITH_DOCS,
         needs=(NOT_INSTALLED,),
     ),
+    *(booted(it, RELEASES[0]) for it in ("package", "upgrade")),
+    *(booted(it) for it in ("timers", "site_forms", "site_changes", "site_names")),
+    *(booted(it) for it in ("reboot", "retire")),
     Check("install/cargo", "install_rust; tests/install/run cargo", ALONE, Reads.DOCS | Reads.HEAD),
     # The cluster tests include pages of the manual.
     *(

@@ -53,6 +53,21 @@ openapi() {
   within 40 tests/openapi/run "$holdfast"
 }
 
+# booted SCENARIO [COMMIT]: with a commit, also packages `$release` with the files of that commit.
+booted() {
+  local previous=()
+  install_packages binutils debootstrap dpkg-dev lintian openssh-client python3-fusepy \
+    systemd-container
+  packaging/build --binary "$holdfast" --out "$scratch/new"
+  if [ $# = 2 ]; then
+    mkdir "$scratch/source"
+    git archive "$2" | tar -xC "$scratch/source"
+    "$scratch/source/packaging/build" --binary "$release" --out "$scratch/old"
+    previous=(--previous "$scratch"/old/*.deb)
+  fi
+  within 45 tests/booted/run --package "$scratch"/new/*.deb "${previous[@]}" "$1"
+}
+
 # guest FILTER...: runs cluster tests in an emulated machine, with the binary of their own build.
 guest() {
   local packages tests
