@@ -124,8 +124,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         log_new_agent(work_dir);
     }
     // 5. Stop unrecorded processes, which could otherwise write to a volume beside its next user.
-    stop_unknown(work_dir, &isolation, &durable)?;
-    isolation.adopt_supervisors(work_dir);
+    take_over_executors(work_dir, &isolation, &durable)?;
     durable.agent_id.take_if(|_| forgets_agent_id);
     if let Some(cluster_id) = &config.join_cluster {
         join_cluster(cluster_id, &mut durable, &checkpoint)?;
@@ -174,15 +173,17 @@ fn log_new_agent(work_dir: &Path) {
 }
 
 /// Stops the executors that the checkpoint lacks. Any of them may use any volume, and the masters
-/// release the volumes of each task that the registration omits.
-fn stop_unknown(
+/// release the volumes of each task that the registration omits. Then adopts the others.
+fn take_over_executors(
     work_dir: &Path,
     isolation: &Isolation,
     durable: &DurableState,
 ) -> Result<(), RunError> {
     let known = durable.tasks.executors.values().map(|(row, _)| row.container.as_str());
     survivors::stop_all_except(work_dir, isolation, &known.collect())
-        .map_err(|source| RunError::io(&run_directory(work_dir, ""), source))
+        .map_err(|source| RunError::io(&run_directory(work_dir, ""), source))?;
+    isolation.adopt_supervisors(work_dir);
+    Ok(())
 }
 
 /// Brings the records of the volumes up to date, and returns those that are unavailable.

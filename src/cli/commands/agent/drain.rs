@@ -7,8 +7,8 @@ use clap::{ArgGroup, Args};
 use proto::mesos::v1::master::call::drain_agent;
 use schema::mesos::Raw;
 use schema::{
-    AgentActivation, DrainState, MoveState, StartDrain, StartMove, Volume, VolumeName, build,
-    routes,
+    Agent, AgentActivation, DrainState, MoveState, StartDrain, StartMove, Volume, VolumeName,
+    build, routes,
 };
 
 use super::lifecycle::{
@@ -101,23 +101,11 @@ impl Drain {
             let fate = if self.mark_gone { Fate::Lost } else { Fate::Stays };
             warn_of_reservations(client, &agent, fate, self.move_reservations).await;
         }
-        let question = if self.move_all {
-            format!("Move all services and volumes off agent {id}, and kill its other tasks?")
-        } else if self.move_reservations {
-            let then = if self.mark_gone { "permanently remove" } else { "drain" };
-            format!("Move the services and labelled reservations off agent {id}, then {then} it?")
-        } else if self.mark_gone {
-            format!("Drain agent {id} and permanently remove it, {}?", describe_loss(&agent))
-        } else if self.move_volumes {
-            format!("Move the services off agent {id}, then drain it and kill its other tasks?")
-        } else {
-            format!("Drain agent {id} and kill its {}?", human::count(agent.tasks, "task"))
-        };
         let mut only_copies = String::new();
         if self.mark_gone && !self.move_volumes {
             only_copies = super::lifecycle::warn_of_only_copies(client, &agent).await;
         }
-        mutation.confirm(self.yes, &(only_copies + &question))?;
+        mutation.confirm(self.yes, &(only_copies + &self.question(&agent)))?;
         let deadline = Instant::now() + mutation.timeout();
         // Mesos' call has neither option, but it also works while the masters are being upgraded.
         let has_options = self.move_volumes || self.force;
@@ -155,6 +143,22 @@ impl Drain {
             changed = self.detach || version != agent.resource_version;
         }
         show(output, id, (state, changed))
+    }
+
+    fn question(&self, agent: &Agent) -> String {
+        let id = &agent.id;
+        if self.move_all {
+            format!("Move all services and volumes off agent {id}, and kill its other tasks?")
+        } else if self.move_reservations {
+            let then = if self.mark_gone { "permanently remove" } else { "drain" };
+            format!("Move the services and labelled reservations off agent {id}, then {then} it?")
+        } else if self.mark_gone {
+            format!("Drain agent {id} and permanently remove it, {}?", describe_loss(agent))
+        } else if self.move_volumes {
+            format!("Move the services off agent {id}, then drain it and kill its other tasks?")
+        } else {
+            format!("Drain agent {id} and kill its {}?", human::count(agent.tasks, "task"))
+        }
     }
 
     /// Moves the volumes that no drain takes, such as those of unlabelled reservations. No task
