@@ -41,6 +41,7 @@ pub(crate) fn best_successor<M: Machine>(
 ///
 /// The voters with space must be a majority. Otherwise no leader could add data, and if the few
 /// with space had other faults, each full leader would hand over to one that cannot keep the lead.
+/// A silent voter counts as having space, because a successor may be able to reach it.
 ///
 /// A full follower skips only the early elections, so that the others try first. It must still
 /// campaign, because they may be full too, or lack some of its entries.
@@ -57,16 +58,16 @@ pub(crate) fn has_successor_with_space<M: Machine>(
     let metrics = metrics.borrow_watched();
     let Some(last_acks) = &metrics.heartbeat else { return false };
     let matched = |id| Some(metrics.replication.as_ref()?.get(&id)?.as_ref()?.index);
-    let has_space = |id| {
-        let at = last_acks.get(&id).copied().flatten();
-        id != metrics.id && at.is_some_and(|at| at.elapsed() < timeout) && !handshake.is_full(id)
-    };
+    let answers =
+        |id| last_acks.get(&id).copied().flatten().is_some_and(|at| at.elapsed() < timeout);
+    let is_full = |id| id == metrics.id || (answers(id) && handshake.is_full(id));
     let can_take_over = |id| {
-        has_space(id)
+        answers(id)
+            && !is_full(id)
             && !handshake.is_degraded(id)
             && (sync_time * 3 < timeout || matched(id) == metrics.last_log_index)
     };
-    is_quorum(metrics.membership_config.membership().get_joint_config(), has_space)
+    is_quorum(metrics.membership_config.membership().get_joint_config(), |id| !is_full(id))
         && metrics.membership_config.voter_ids().any(can_take_over)
 }
 
