@@ -26,6 +26,10 @@ def refuse_bad_input(site):
     mistyped = {5: {"holdfast_address": "10.0.0.55"}}
     write_inventory(site, HOSTS, AGENTS, retired=[5], hosts=mistyped)
     refuses(site, HOSTS, "retire", naming=["no master at 10.0.0.55"])
+    write_inventory(site, HOSTS, AGENTS, retired=[2, 3, 4, 5])
+    fails(site, "retire", "-e holdfast_allow_outage=true", naming=["no other active agent"])
+    assert len(ask(site, "server list")) == len(HOSTS)
+    assert {it["activation"] for it in ask(site, "agent list")} == {"ACTIVE"}
     write_inventory(site, HOSTS, AGENTS, retired=[4, 5])
     rolling.refuses_without_spare(site, HOSTS, "retire")
 
@@ -35,7 +39,8 @@ def stop_at_a_volume_that_cannot_move(site):
     wait_for("the loss of the directory", lambda: archive(site)["unavailable"])
     fails(site, "retire", naming=["archive/papers"])
     assert "10.0.0.5" in [it["hostname"] for it in ask(site, "agent list")]
-    site.on(5, f"mv /var/lib/holdfast/papers {ARCHIVE}; systemctl is-active holdfast-master")
+    assert len(ask(site, "server list")) == len(HOSTS)
+    site.on(5, f"mv /var/lib/holdfast/papers {ARCHIVE}")
     wait_for("the return of the directory", lambda: not archive(site)["unavailable"])
 
 
@@ -56,8 +61,8 @@ def run(site):
         until holdfast move list -o json | grep -q '"from"'; do kill -0 $!; sleep 0.2; done
         kill -KILL -- -$!"""
     )
-    site.interrupt(command("retire"), "Look for the package]")
     stop_at_a_volume_that_cannot_move(site)
+    site.interrupt(command("retire"), "Look for the package]")
     rolling.play_without_secrets(site, "retire")
     check_load(site, "retire")
 
@@ -67,4 +72,6 @@ def run(site):
     for n in (4, 5):
         site.on(n, "[ ! -e /usr/bin/holdfast ] && ! pgrep -ax 'holdfast|postgres'")
     assert changes(play(site, "retire")) == 0
+    write_inventory(site, (1, 2, 3), AGENTS)
+    fails(site, "site", naming=["The agent of 10.0.0.4 was marked gone"])
     site.control("holdfast doctor --wait 60s")

@@ -13,6 +13,17 @@
     - name: Check the hosts, and keep new work off them
       ansible.builtin.import_role: {name: holdfast.cluster.rolling, tasks_from: check_retire}
 
+# A move can fail late, so all masters stay until the last volume has left.
+- name: Retire the agents, one at a time
+  hosts: holdfast_retired
+  gather_facts: false
+  any_errors_fatal: true
+  serial: 1
+  vars: *vars
+  tasks:
+    - name: Take the next agent
+      ansible.builtin.import_role: {name: holdfast.cluster.rolling, tasks_from: retire_agent}
+
 - name: Retire the hosts, one at a time
   hosts: holdfast_retired
   gather_facts: false

@@ -41,6 +41,14 @@
         | selectattr('hostname', 'eq', holdfast_address) | list }}
   loop_control: {label: "{{ item.kind }}"}
 
+- name: Refuse a host that the cluster lists twice
+  ansible.builtin.assert:
+    that: holdfast_own_agents | length < 2
+    fail_msg: >-
+      The agents {{ holdfast_own_agents | map(attribute='id') | join(' and ') }} are both on
+      {{ holdfast_address }}, as after a start without the disk. Follow `holdfast doctor` first.
+    quiet: true
+
 - name: Check the masters
   run_once: true
   vars:
@@ -69,13 +77,38 @@
       changed_when: false
       check_mode: false
 
-# Otherwise a volume could move to an agent that leaves next.
-- name: Keep new work off the agents
-  ansible.builtin.command:
-    argv: "{{ holdfast_cli + ['agent', 'deactivate', item.id] }}"
-  loop: "{{ holdfast_own_agents | selectattr('activation', 'eq', 'ACTIVE') | list }}"
-  loop_control: {label: "{{ item.id }}"}
+- name: Check that the other agents can take the work
   delegate_to: localhost
   become: false
-  vars: {ansible_become: false}
-  changed_when: true
+  vars:
+    ansible_become: false
+    active: "{{ holdfast_own_agents | selectattr('activation', 'eq', 'ACTIVE') | list }}"
+  when: active | length > 0
+  block:
+    # Otherwise a volume could move to an agent that leaves next.
+    - name: Keep new work off the agents
+      ansible.builtin.command: {argv: "{{ holdfast_cli + ['agent', 'deactivate', active[0].id] }}"}
+      changed_when: true
+
+    - name: Plan the moves
+      ansible.builtin.command:
+        argv: "{{ holdfast_cli + ['agent', 'drain', active[0].id, '--move-all', '--dry-run'] }}"
+      register: holdfast_plan
+      changed_when: false
+      failed_when: false
+      check_mode: false
+
+    - name: Stop unless every agent has a plan
+      vars:
+        refusals: >-
+          {{ ansible_play_hosts | map('extract', hostvars, 'holdfast_plan')
+          | selectattr('rc', 'defined') | rejectattr('rc', 'eq', 0) | map(attribute='stderr') | list }}
+      when: refusals | length > 0
+      block:
+        - name: Reactivate the agents
+          ansible.builtin.command:
+            argv: "{{ holdfast_cli + ['agent', 'reactivate', active[0].id] }}"
+          changed_when: true
+
+        - name: Refuse hosts whose work cannot move
+          ansible.builtin.fail: {msg: "{{ refusals | join('; ') }}"}
