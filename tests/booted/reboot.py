@@ -24,7 +24,9 @@ def refuse_bad_input(site):
     refuses(site, HOSTS, "reboot", naming=["10.0.0.3 is not in holdfast_agents"])
     write_inventory(site, MASTERS, AGENTS)
     site.control("holdfast agent deactivate 10.0.0.5")
+    site.on(5, "touch /var/lib/holdfast/drained-for-reboot")
     refuses(site, HOSTS, "reboot", naming=["10.0.0.5 is DEACTIVATED"])
+    site.on(5, "rm /var/lib/holdfast/drained-for-reboot")
     site.control("holdfast agent reactivate 10.0.0.5")
     rolling.refuses_without_spare(site, HOSTS, "reboot")
 

@@ -13,7 +13,10 @@
 
 - name: Refuse to reactivate an agent that an operator has taken out of use
   ansible.builtin.assert:
-    that: holdfast_marker.stat.exists or (holdfast_agent.stdout | from_json).activation == 'ACTIVE'
+    # The mark outlasts a drain that an operator has cancelled.
+    that: >-
+      (holdfast_agent.stdout | from_json).activation
+      in ['ACTIVE'] + (['DRAINING', 'DRAINED'] if holdfast_marker.stat.exists else [])
     fail_msg: >-
       The agent of {{ inventory_hostname }} is {{ (holdfast_agent.stdout | from_json).activation }},
       and would be active after its reboot. Run `holdfast agent reactivate {{ holdfast_address }}`,
