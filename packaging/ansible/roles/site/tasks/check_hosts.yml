@@ -119,17 +119,18 @@
 
 - name: Refuse a host of another cluster
   ansible.builtin.assert:
-    that: paths | length == 0 or item is not skipped and (item.stdout | from_json).same_cluster
+    that: paths | length == 0 or result is not skipped and (result.stdout | from_json).same_cluster
     fail_msg: >-
       {{ inventory_hostname }} has the {{ kind }} of
       {{ 'another cluster than' if holdfast_has_context else 'a cluster, but there is no context' }}
-      '{{ holdfast_context }}': {{ paths | join(', ') }}. Set holdfast_context to that cluster's
-      context, or take the host out of the inventory, or move its files and data away.
+      '{{ holdfast_context }}': {{ paths | join(', ') }}. To manage that cluster, import its context
+      with `holdfast context import`, and name it in holdfast_context. Otherwise take the host out
+      of the inventory.
     quiet: true
-  loop: "{{ holdfast_compared.results }}"
-  loop_control: {label: "{{ kind }}"}
+  loop: [master, agent]
+  loop_control: {loop_var: kind, index_var: position}
   vars:
-    kind: "{{ item.item.item }}"
+    result: "{{ holdfast_compared.results[position] }}"
     paths: >-
       {{ holdfast_found.stdout_lines
       | select('in', holdfast_traces[kind] + ['/etc/holdfast/' ~ kind ~ '/ca.pem']) | list }}

@@ -5,14 +5,14 @@
     that: holdfast_master_hosts | map('extract', hostvars, 'holdfast_has_log') is any
     fail_msg: >-
       The context '{{ holdfast_context }}' exists, but no master has data. Restore a backup of the
-      masters, or set holdfast_context to a new name to form another cluster.
+      masters, and run this playbook again.
     quiet: true
   run_once: true
 
 - name: List the masters and the agents
   ansible.builtin.command:
-    argv: "{{ holdfast_cli + [item, 'list'] }}"
-  loop: [server, agent]
+    argv: "{{ holdfast_cli + item }}"
+  loop: [[server, list], [agent, list], [agent, list, --gone]]
   run_once: true
   delegate_to: localhost
   become: false
@@ -60,6 +60,20 @@
           its files. Recover its volumes, and run `holdfast agent gone {{ holdfast_address }}`.
           The host then joins as a new agent.
         quiet: true
+
+    - name: Refuse to start an agent that was removed
+      ansible.builtin.assert:
+        that: >-
+          holdfast_traces.agent[0] not in holdfast_found.stdout_lines
+          or holdfast_address in agents | map(attribute='hostname')
+          or holdfast_address not in gone | map(attribute='hostname')
+        fail_msg: >-
+          The agent of {{ inventory_hostname }} was marked gone. Take its volumes back with
+          `holdfast agent adopt`, or erase /etc/holdfast/agent and /var/lib/holdfast/agent.
+        quiet: true
+      vars:
+        gone: "{{ holdfast_lists.results[2].stdout | from_json }}"
+      when: holdfast_is_agent
 
     - name: Note the masters that must join
       ansible.builtin.set_fact:
