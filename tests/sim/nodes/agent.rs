@@ -284,16 +284,12 @@ impl Directories for VolumeDirs {
     fn condition(&self) -> Option<HostCondition> {
         let mut state = self.is_low_on_disk.then(|| self.state.lock())?;
         let random = &mut state.reports;
-        let mut disk = DiskCondition {
+        let disk = DiskCondition {
             path: "agent".to_owned(),
             used_percent: *[None, Some(0), Some(98), Some(100)].choose(random)?,
             free_bytes: *[None, Some(0), Some(10 << 20), Some(u64::MAX)].choose(random)?,
             is_read_only: random.random_ratio(1, 8),
         };
-        // The routine operator waits until `doctor` has no finding, and cannot cure a disk.
-        if self.observations.lock().routine.is_some() {
-            (disk.used_percent, disk.is_read_only) = (Some(0), false);
-        }
         Some(HostCondition { disks: vec![disk], ..HostCondition::default() })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use agent_protocol::transfer::JobId;
 use client::schema::{Action, Step, StepKind};
-use doctor::Finding;
+use doctor::{Finding, Kind, Subject};
 use hyper::Method;
 use master::state::CommandKind;
 use master::state::command::backup::{BackupCommand, DataSource, JobAction, RestoreRequest};
@@ -19,6 +19,15 @@ use crate::clients::http::{self, HttpRequest, SendResult};
 use crate::nodes::master::public_address;
 
 const TIMEOUT: Duration = Duration::from_millis(700);
+
+/// Returns whether a finding repeats the agents' random reports of their disks. No step ends it.
+fn is_about_disks(finding: &Finding) -> bool {
+    match finding.kind {
+        Kind::AgentDiskFull | Kind::AgentDiskFailed | Kind::AgentDiskReadOnly => true,
+        Kind::Unchecked => matches!(finding.subject, Subject::Agents),
+        _ => false,
+    }
+}
 
 fn index(instance: &str) -> u32 {
     u32::try_from(index_of(instance)).unwrap()
@@ -71,7 +80,8 @@ fn job_body(step: &Step) -> Option<Value> {
 impl RoutineOperator {
     pub(super) async fn run_doctor(&mut self) -> Vec<Finding> {
         let leader = self.leader_view().await.0.master;
-        let findings = Box::pin(survey::examine(leader)).await;
+        let mut findings = Box::pin(survey::examine(leader)).await;
+        findings.retain(|it| !is_about_disks(it));
         let lines = findings.iter().map(|it| format!("doctor: {} => {}", it.message, it.steps));
         let last = std::mem::replace(&mut self.report, lines.collect());
         self.report.iter().filter(|it| !last.contains(it)).for_each(|it| self.trace(it));
@@ -154,6 +164,11 @@ impl RoutineOperator {
                 let mut call = self.volume_call(agent, volume).await?;
                 call["change"] = json!("TRASH");
                 call["grace_period"] = json!({"nanoseconds": 86_400_000_000_000_u64});
+                (String::new(), json!({"type": "SAFEGUARD_VOLUMES", "safeguard_volumes": call}))
+            }
+            Action::RestoreVolume { agent, volume, .. } => {
+                let mut call = self.volume_call(agent, volume).await?;
+                call["change"] = json!("RESTORE");
                 (String::new(), json!({"type": "SAFEGUARD_VOLUMES", "safeguard_volumes": call}))
             }
             Action::ForgetVolume { agent, volume, .. } => {

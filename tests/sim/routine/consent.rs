@@ -95,6 +95,7 @@ impl Routine {
                 self.copies.erase(machine);
             }
             Action::FinishRestore { .. } => self.permit_fallbacks(),
+            Action::RestoreVolume { volume, .. } => self.permit_fallback(index_of(volume)),
             Action::KeepCopy { role, volume, .. } => {
                 self.keep(&(machine, format!("{role}/{volume}")));
             }

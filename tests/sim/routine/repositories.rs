@@ -209,7 +209,14 @@ impl Routine {
     fn record_finished(&mut self, state: &State, job: &Job) -> Result<(), Violation> {
         let index = u64::from(job.index);
         if job.kind == JobKind::KeepRecovered {
-            self.copies.history(index).superseded.clear();
+            // A copy on another agent has other writes, and awaits a choice of its own.
+            let role = state.service(SERVICE).map(|it| it.definition.role.clone());
+            let all = role.iter().flat_map(|it| state.superseded_volumes(it, SERVICE, job.index));
+            let others = all.filter(|(_, agent, _)| agent.checkpoint_id != job.agent);
+            let machines = Vec::from_iter(others.map(|it| machine_number(&it.1.info.hostname)));
+            let left = self.copies.undecided().filter(|it| machines.contains(&it.0));
+            let left = Vec::from_iter(left.map(|it| self.copies.version(it)));
+            self.copies.history(index).superseded.retain(|it| left.contains(it));
         }
         if !job.kind.switches() {
             return Ok(());
