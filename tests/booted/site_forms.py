@@ -34,7 +34,7 @@ def refuses_bad_input(site):
     refuses(site, HOSTS, "does not support --check", "--check")
     refuses(site, HOSTS, "outside --limit: 10.0.0.5", "--limit '!10.0.0.5'")
     site.power_off(5)
-    refuses(site, HOSTS, "10.0.0.5]: UNREACHABLE")
+    refuses(site, HOSTS[:-1], "10.0.0.5]: UNREACHABLE")
     site.boot(5)
     site.on(5, "mkdir -p /var/lib/holdfast/agent/volumes")
     refuses(site, HOSTS, "10.0.0.5 has the agent of a cluster, but there is no context")
