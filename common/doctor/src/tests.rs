@@ -113,7 +113,7 @@ fn fitness() {
             |id: u64, faults: Value| json!({"id": id, "state": "unknown", "faults": faults});
         ("fitness", json!({"masters": [result(1, first), result(2, second)], "agent_faults": []}))
     };
-    check(pair(json!([]), faults("secrets_key")), Problem, Kind::SecretsKey, "that has the key");
+    check(pair(json!([]), faults("secrets_key")), Problem, Kind::SecretsKey, "as this finding");
     let untested = || faults("agents_untested");
     check(pair(untested(), untested()), Warning, Kind::Unchecked, "any follower");
     check(pair(untested(), json!([])), Severity::Note, Kind::Unchecked, "whether master 1");
