@@ -11,9 +11,10 @@ from typing import Any
 
 import hosts
 import installed
-from deployment import blocks, enter, run_steps
+from deployment import run_steps
 from hosts import holdfast, query, require, until
 from installed import run
+from manual import blocks, enter
 from owners import PATH_DISK, TIMEOUT, WORK_DIR, SharedHost, findings
 
 Json = dict[str, Any]

@@ -10,9 +10,10 @@ from pathlib import Path
 
 import hosts
 import installed
-from deployment import blocks, enter, expect, run_steps
+from deployment import expect, run_steps
 from healed import IPMI, LAST_AGENT, PERIOD, TIMERS, Healed, last_step, start_heal
 from hosts import holdfast, query, require, until
+from manual import blocks, enter
 from owners import findings
 
 QUICK = f"--after 1s --cycle {IPMI}"

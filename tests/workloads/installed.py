@@ -6,6 +6,7 @@ A master's work directory is a disk of its own, with ext4 on a loop device.
 Of a unit's sandbox, only the user and a read-only /etc/holdfast and /mnt apply.
 """
 
+import os
 import shlex
 import shutil
 import subprocess
@@ -16,12 +17,14 @@ from pathlib import Path
 import hosts
 
 ROOT = Path(__file__).resolve().parents[2]
+# The units and scripts of the release under test.
+PACKAGING = Path(os.environ.get("PACKAGING", ROOT / "packaging"))
 MASTER_DIR = "/var/lib/holdfast/master"
 SSH = """#!/bin/sh -e
 until [ -e "/run/netns/$1" ]; do shift; done
 host=$1; shift
 exec env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin \\
-  nsenter --net="/run/netns/$host" unshare --mount sh -ec "
+  nsenter --net="/run/netns/$host" unshare --mount --propagation slave sh -ec "
     for it in etc/holdfast etc/prometheus var/lib mnt; do
       mount --rbind /run/hosts/$host/\\$it /\\$it
     done
@@ -36,7 +39,7 @@ def prepare() -> None:
     Path("bin/ssh").write_text(SSH)
     Path("bin/scp").write_text('#!/bin/sh\nexec /usr/bin/scp -O -S /usr/local/bin/ssh "$@"\n')
     for script in "holdfast-power-ipmi", "holdfast-volume-backup":
-        shutil.copy(ROOT / "packaging" / script, "bin")
+        shutil.copy(PACKAGING / script, "bin")
     hosts.shell("""
         ln holdfast bin; cp "$(command -v restic)" bin; chmod 755 bin/*
         mount --bind bin /usr/local/bin
@@ -85,6 +88,10 @@ def run(host: str | None, script: str) -> str:
     return str(hosts.output(*(["/usr/local/bin/ssh", host] if host else ["sh", "-ec"]), script))
 
 
+def unit(name: str) -> Path:
+    return PACKAGING / "systemd" / name
+
+
 def start(host: str, unit: Path, flags: str = "", wrapper: str = "") -> subprocess.Popen[bytes]:
     keys: dict[str, list[str]] = defaultdict(list)
     instance = unit.stem.partition("@")[2]
@@ -100,7 +107,7 @@ def start(host: str, unit: Path, flags: str = "", wrapper: str = "") -> subproce
         f"install -d -o {user} /var/lib/{it}" for it in " ".join(keys["StateDirectory"]).split()
     ]
     for name, source in (it.split(":") for it in keys["LoadCredential"]):
-        lines.append("export CREDENTIALS_DIRECTORY=/var/lib/credentials")
+        lines.append(f"export CREDENTIALS_DIRECTORY=/var/lib/credentials/{unit.name}")
         lines.append(f"install -D -m 400 -o {user} {source} $CREDENTIALS_DIRECTORY/{name}")
     if keys["ProtectSystem"] in (["full"], ["strict"]):
         paths = [it.lstrip("-") for it in " ".join(keys["ReadWritePaths"]).split()]

@@ -22,8 +22,8 @@ class Keeper:
         writer = Path(f"{name}.sh").resolve()
         shutil.copy(Path(__file__).parent / "soak/writer.sh", writer)
         self.command = (
-            f"ln -s data main; export JOURNAL={journal.path} HOLDFAST_INSTANCE={name} "
-            f"HOLDFAST_HOST=${{MESOS_AGENT_ENDPOINT%:*}}; exec bash {writer}"
+            f"ln -s data main; export JOURNAL={journal.path} HOLDFAST_INSTANCE={name}; "
+            f"exec bash {writer}"
         )
         self.start(self.command)
 
@@ -50,7 +50,8 @@ class Keeper:
         return self.journal.latest[self.name]
 
     def kill_task(self) -> None:
-        hosts.send(signal.SIGKILL, [it.pid for it in self.journal.serving().values()])
+        if run := self.journal.serving().get(self.name):
+            hosts.send(signal.SIGKILL, [run.pid])
 
     def listed(self, kind: str) -> list[dict[str, Any]]:
         return [it for it in query(f"{kind} list") if it["role"] == self.name]
@@ -58,7 +59,8 @@ class Keeper:
     def check(self) -> None:
         """The task must be running on the only volume, beside the only CPUs and memory."""
         self.require_alive()
-        require(self.journal.serving(), f"{self.name} does not run: {self.log.read_text()[-500:]}")
+        is_running = self.name in self.journal.serving()
+        require(is_running, f"{self.name} does not run: {self.log.read_text()[-500:]}")
         run = self.latest()
         volumes = [it for it in self.listed("volume") if it.get("restorable_for") is None]
         found = [(it["hostname"], it["size"]) for it in volumes]
@@ -72,4 +74,4 @@ class Keeper:
         self.restart("--release")
         until(lambda: require(self.process.poll() is not None, self.log.read_text()[-500:]))
         require(self.process.returncode == 0, self.log.read_text()[-500:])
-        require(not self.journal.serving(), f"{self.name} still runs")
+        require(self.name not in self.journal.serving(), f"{self.name} still runs")

@@ -12,10 +12,11 @@ from typing import Any
 
 import hosts
 import installed
-from deployment import FIRST_AGENTS, Deployment, blocks
+from deployment import Deployment
 from hosts import holdfast, output, query, require, until
 from installed import ROOT
 from keeper import Keeper
+from manual import FIRST_AGENTS, blocks
 from soak.journal import Journal
 
 PASSWORD = "set-on-the-first-day"

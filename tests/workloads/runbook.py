@@ -17,19 +17,11 @@ from typing import Any
 
 import hosts
 import installed
-from deployment import (
-    FIRST_AGENTS,
-    FIRST_MASTERS,
-    NEW_MASTERS,
-    Deployment,
-    blocks,
-    enter,
-    expect,
-    run_steps,
-)
+from deployment import NEW_MASTERS, Deployment, expect, run_steps
 from holdfast import Client
 from hosts import holdfast, query, require, until
 from installed import run
+from manual import FIRST_AGENTS, FIRST_MASTERS, blocks, enter
 from owners import PASSWORD, Ledger, Postgres
 
 RUNBOOK = "backups/restoring.md"

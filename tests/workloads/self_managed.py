@@ -24,20 +24,11 @@ from functools import partial
 from pathlib import Path
 
 import hosts
-from deployment import (
-    FIRST_AGENTS,
-    JOINED,
-    PROMETHEUS,
-    Deployment,
-    ask,
-    blocks,
-    enter,
-    expect,
-    run_steps,
-)
+from deployment import JOINED, PROMETHEUS, Deployment, ask, expect, run_steps
 from hosts import Failed, holdfast, query, require, until
 from installed import run
 from keeper import Keeper
+from manual import FIRST_AGENTS, blocks, enter
 from soak.journal import Journal
 
 MOVED_MASTERS = ["192.0.2.31", "192.0.2.32", "192.0.2.33"]

@@ -13,9 +13,10 @@ from typing import Any
 
 import hosts
 import installed
-from deployment import blocks, enter, run_steps
+from deployment import run_steps
 from hosts import holdfast, query, require, until
 from installed import ROOT, run
+from manual import blocks, enter
 from owners import WORK_DIR, Ledger, SharedHost
 from soak.journal import ROLLBACK
 
