@@ -15,8 +15,6 @@ AGENTS = [f"192.0.2.{number}" for number in range(11, 17)]
 NAMES = {}
 # Further flags of each host.
 FLAGS = {}
-# The command with which a host mounts further disks when it boots.
-MOUNTS = {}
 # The number of power cuts of each host, which gives it its boot id.
 POWER_CUTS = Counter()
 # The servers that `run` installs outside the system's directories, and the users of their packages.
@@ -46,13 +44,13 @@ def output(*words, **options):
     return done.stdout
 
 
-def until(probe):
-    """Waits until `probe` does not fail, and returns its result."""
-    end = time.monotonic() + DEADLINE
-    while time.monotonic() < end:
+def until(probe, seconds=None):
+    """Waits until `probe` does not fail, and returns its result. A long wait probes less often."""
+    begin = time.monotonic()
+    while (waited := time.monotonic() - begin) < (seconds or DEADLINE):
         with suppress(Failed):
             return probe()
-        time.sleep(0.5)
+        time.sleep(min(0.02 + waited / 4, 1))
     return probe()
 
 
@@ -60,23 +58,13 @@ def holdfast(line, **options):
     return output("./holdfast", *line.split(), **options)
 
 
-def query(line):
-    return json.loads(holdfast(line + " -o json"))
+def query(line, **options):
+    return json.loads(holdfast(line + " -o json", **options))
 
 
 def absence(listed: dict) -> str | None:
     """Returns `planned`, `brief` or `lost` for a listed agent or volume that does not serve."""
     return (listed.get("absence") or {}).get("kind")
-
-
-def await_timeout(host: str) -> None:
-    """Waits until an agent's absence is no longer brief. No earlier advice gives up its data."""
-
-    def look() -> None:
-        kinds = [absence(it) for it in query("agent list") if it["hostname"] == name(host)]
-        require(kinds in (["lost"], ["planned"]), f"the absence of {host} is {kinds}")
-
-    until(look)
 
 
 def scalar(resource: str, amount: int) -> dict:
@@ -216,8 +204,6 @@ def boot(host):
         line = f"setpriv --reuid {MASTER_UID} --regid {MASTER_UID} --clear-groups {line}"
     # A copy of another host's mount would keep that file system in memory through its power cut.
     script = "".join(f"umount cluster/data/{name(it)}; " for it in AGENTS if it != host)
-    if host in MOUNTS:
-        script += f"{MOUNTS[host]}; "
     if Path(f"{host}.hosts").exists():
         script += f"mount --bind {host}.hosts /etc/hosts; "
     script += f"mount --bind host.conf /etc/resolv.conf; hostname localhost; {line} >> {host}.log 2>&1 &"

@@ -1,158 +1,126 @@
-"""A soak test: rounds of random actions and faults, which overlap because none is waited for.
+"""A soak test: rounds of the manual's jobs and of faults, which overlap on one self-managed cluster.
 
-After each round the faults are repaired, and an operator follows the cluster's advice until all is
-well. The seed chooses the steps, but their timing varies between runs. Odd seeds have one master,
-and even seeds three. Every third seed has scheduled backups. After the rounds, a replicated database
-has some incidents. The example framework runs beside the services, with operation ids for half of
-the seeds. Half have their volumes on PATH disks, and only those reinstall hosts and mount late.
+After each round the faults end, an operator follows `doctor` until all is well, and the invariants
+are checked from outside. A seed chooses the steps, but their timing varies between runs.
+`docs/develop/soak.md` explains how to run it, and `campaign.py` runs many seeds.
 
-- `actions.py`: the steps
-- `writer.sh`, `journal.py`: the instances, and the safety checks of what they report
-- `advice.py`, `checks.py`: the operator, and the state that must be reached
+- `plan.py`, `runner.py`: the lists of steps, and their execution
+- `actions/`: the kinds of steps
+- `machines.py`, `cluster.py`, `programs.py`: the hosts, the wanted state, and the other clients
+- `writer.sh`, `journal.py`, `data.py`: the owners' rows, and the safety checks of what they report
+- `commands.py`, `advice.py`, `checks.py`: the operator, and the state that must be reached
 - `member.py`, `database.py`: the replicated database, and its incidents
-- `cluster.py`: the services, and the commands that change them
 """
 
 import argparse
+import json
 import os
 import shutil
+import signal
 import subprocess
-from contextlib import suppress
+import sys
+import traceback
+from pathlib import Path
 from random import Random
 
-import advice
-import checks
-import hosts
-from actions import WEIGHTS, Step
-from cluster import SIZES, Cluster, agent_states, instances, log, members, open_jobs
-from database import NAME, Database
-from hosts import Failed, holdfast, query, require, until
+import plan
+from actions import KINDS
+from checks import Unsettled
+from cluster import Cluster
+from commands import log
+from hosts import Failed
 from journal import Violation
-from test_journal import test_database_verdicts, test_verdicts
+from manual import enter
+from runner import Run
 
-STEPS_PER_ROUND = 12
-INSTANCES = [name for service, size in SIZES.items() for name in members(service)[:size]]
-
-
-def play_round(cluster, seed, numbers, weights, skipped):
-    # Most steps of a round concern one instance, or they would rarely conflict.
-    focus = Random(f"focus {seed} {numbers[0]}").choice(INSTANCES)
-    unfinished = {}
-    for number in numbers:
-        # With a generator for each step, skipping one does not change the others.
-        rng = Random(f"step {seed} {number}")
-        (action,) = rng.choices(list(weights), weights.values())
-        step = Step(cluster, number, rng, focus if rng.random() < 0.6 else rng.choice(INSTANCES))
-        # A second snapshot would be from a history that the first restore discards.
-        is_nested = action is Step.restore_masters and any(
-            it.__name__ == action.__name__ for it in unfinished
-        )
-        if number not in skipped and not is_nested:
-            with suppress(Failed):
-                cluster.journal.observe(instances)
-            step.linger(step.one_of(0, 0, 0.5, 1.5, 3))
-            log(f"step {number}: {action.__name__} {step.instance}")
-            if (rest := action(step)) and (longest := next(rest, None)):
-                unfinished[rest] = min(number + rng.randint(0, longest), numbers[-1])
-        for rest in [it for it, due in unfinished.items() if due == number]:
-            del unfinished[rest]
-            next(rest, None)
+PASSED, FAULT, BAD_SET_UP, BAD_TEST = range(4)
+INTERRUPTED = 130
+VIEWS = ["doctor", "restore status", "backup jobs"]
+VIEWS += [f"{it} list" for it in ("server", "agent", "volume", "reservation", "move", "service")]
 
 
-def converge(cluster):
-    def look():
-        cluster.journal.observe(instances)
-        cluster.reapply()
-        # A finished drain is no fault, so no advice ends it.
-        for host, state in agent_states().items():
-            if state in ("drained", "deactivated"):
-                cluster.attempt(f"agent reactivate {host}")
-        found = advice.findings()
-        advice.follow(cluster, found)
-        require(not found, f"doctor still reports {[it['what'] for it in found]}")
-        require(not cluster.may_differ, "the definitions cannot be applied")
-        checks.matches_definitions(cluster)
-        cluster.keeper.check()
-        checks.is_spread_and_movable(cluster)
-        checks.listed_backups_exist()
-        checks.nothing_is_below_the_mounts()
-
-    until(look)
-    backups = set(until(open_jobs))
-    until(lambda: checks.expect("unfinished backups", backups & set(open_jobs()), set()))
-    cluster.journal.end_round()
-    cluster.trusted = None
-    advice.repeat(cluster)
-    log("all is well")
+def parse_arguments():
+    parser = argparse.ArgumentParser(prog="tests/workloads/run", allow_abbrev=False)
+    parser.add_argument("folder", metavar="HOLDFAST")
+    parser.add_argument("workload", choices=["soak"])
+    parser.add_argument("steps", metavar="SEED|FILE", help="a seed, or a list of steps to replay")
+    parser.add_argument("--rounds", type=int, default=4, help="of a seed")
+    parser.add_argument("--release", action="store_true", help="a seed starts on the last release")
+    parser.add_argument("--tried", type=Path, help="a campaign's pairs; a seed prefers the others")
+    parser.add_argument("--logs", type=os.path.abspath, help="where the list and a failure's logs go")
+    parser.add_argument("--hold", action="store_true", help="keep a failed site until interrupted")
+    options = parser.parse_args()
+    try:
+        if options.steps.isdigit():
+            tried = map(tuple, json.loads(options.tried.read_text())) if options.tried else ()
+            return options, plan.generate(int(options.steps), options.rounds, tried, options.release)
+        return options, plan.parse(Path(options.steps).read_text())
+    except (OSError, ValueError) as error:
+        parser.error(f"{options.steps}: {error}")
 
 
-def empty_trash(cluster: Cluster) -> None:
-    for volume in filter(checks.is_trashed, query("volume list")):
-        force = "--force" if volume["unavailable"] else ""
-        cluster.attempt(f"volume destroy {volume['volume']} --yes {force}")
+def play(lines, runs):
+    """Returns the exit code and the verdict."""
+    _, seed, *release = lines[0]
+    try:
+        runs.append(Run(Cluster(Random(seed), bool(release))))
+        runs[0].cluster.set_up()
+        runs[0].settle()
+    except Exception as error:  # noqa: BLE001
+        traceback.print_exc()
+        return BAD_SET_UP, f"the set-up failed: {error}"
+    try:
+        for line in lines[1:]:
+            runs[0].play(line)
+    except (Failed, Unsettled, Violation) as error:
+        return FAULT, f"{'violation' if isinstance(error, Violation) else 'not settled'}: {error}"
+    except Exception as error:  # noqa: BLE001
+        traceback.print_exc()
+        return BAD_TEST, f"the test itself failed: {error!r}"
+    return PASSED, "passed"
 
 
-def remove_everything(cluster):
-    def look():
-        for service in query("service list"):
-            cluster.journal.exempt.update(members(service["name"]))
-            cluster.attempt(f"service delete {service['name']} --delete-volumes")
-        empty_trash(cluster)
-        checks.nothing_is_left()
-
-    until(look)
-    cluster.journal.read()
-
-
-def soak(seed, rounds, skipped, incidents):
-    rng = Random(seed)
-    del hosts.AGENTS[4:], hosts.MASTERS[1 if seed % 2 else 3 :]
-    # Swarm testing: a run with fewer kinds of steps tries more of their combinations.
-    weights = dict(rng.sample(list(WEIGHTS.items()), len(WEIGHTS) * 2 // 3))
-    keeper_flags = ["--operation-ids"] * (seed // 2 % 2)
-    cluster = Cluster(rng, None if seed % 3 else "40s", keeper_flags, has_path_disks=seed % 8 < 4)
-    until(lambda: holdfast("secret set restic --role db --from-file -", input="for the backups"))
-    converge(cluster)
-    for service in SIZES:
-        until(lambda it=service: holdfast(f"backup create {it} --wait"))
-    for first in range(1, rounds * STEPS_PER_ROUND, STEPS_PER_ROUND):
-        play_round(cluster, seed, range(first, first + STEPS_PER_ROUND), weights, skipped)
-        log("following the advice")
-        converge(cluster)
-    # A copy that a restore has trashed leaves its disk reserved, for the framework to release.
-    until(lambda: empty_trash(cluster))
-    cluster.keeper.release()
-    remove_everything(cluster)
-    if incidents:
-        Database(cluster, Random(f"database {seed}")).run(incidents)
-        remove_everything(cluster)
-    checks.nothing_panicked()
+def report(options, lines, run, code, verdict):
+    logs = Path(options.logs or f"/var/tmp/holdfast-soak-{Path(options.folder).suffix[1:]}")
+    if code or options.logs:
+        logs.mkdir(parents=True, exist_ok=True)
+        (logs / "steps.txt").write_text(plan.to_text(lines))
+        result = {"verdict": verdict, "rounds": run.rounds if run else []}
+        result |= {"kinds": sorted(KINDS), "possible": len(plan.possible_pairs())}
+        (logs / "result.json").write_text(json.dumps(result))
+    if code:
+        log(verdict)
+        for view in VIEWS:
+            subprocess.run(["timeout", "10", "./holdfast", *view.split()], check=False)
+        for file in [*Path().glob("*.log"), *Path().glob("journal")]:
+            shutil.copy(file, logs)
+        print(f"The logs are in {logs}. To replay: tests/workloads/run HOLDFAST soak {logs}/steps.txt")
+    log(f"{options.steps}: {verdict}")
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="tests/workloads/run")
-    parser.add_argument("folder", metavar="HOLDFAST")
-    parser.add_argument("workload", choices=["soak"])
-    parser.add_argument("seed", type=int)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--incidents", type=int, choices=range(5), default=2)
-    parser.add_argument("--skip", type=int, nargs="+", default=[], metavar="STEP")
-    parser.add_argument("--logs", type=os.path.abspath, help="keep a failed run's logs there")
-    options = parser.parse_args()
-    test_verdicts()
-    test_database_verdicts()
-    os.chdir(options.folder)
+    options, lines = parse_arguments()
+    print(plan.to_text(lines))
+    enter(options.folder)
+    for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        signal.signal(number, signal.default_int_handler)
+    runs, code = [], INTERRUPTED
     try:
-        soak(options.seed, options.rounds, options.skip, options.incidents)
-    except (Failed, Violation) as error:
-        views = ["doctor", "restore status", "volume list", "move list", "backup jobs"]
-        for view in views + [f"service inspect {service}" for service in [*SIZES, NAME]]:
-            subprocess.run(["./holdfast", *view.split()], check=False)
-        if options.logs:
-            others = shutil.ignore_patterns("cluster", "holdfast", "keeper", "repositories", "*.img")
-            shutil.copytree(".", options.logs, ignore=others, dirs_exist_ok=True)
-        raise SystemExit(f"seed {options.seed} failed: {error}") from error
-    log(f"seed {options.seed} passed")
+        code, verdict = play(lines, runs)
+        report(options, lines, next(iter(runs), None), code, verdict)
+        if code and options.hold:
+            print(f"To enter the site, use nsenter -a on the process that runs in {options.folder}")
+            signal.pause()
+    except KeyboardInterrupt:
+        log("interrupted")
+    finally:
+        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+            signal.signal(number, signal.SIG_IGN)
+        for run in runs:
+            run.cluster.shut_down()
+    # The client's threads would report that their cluster is gone.
+    sys.stdout.flush()
+    os._exit(code)
 
 
 main()

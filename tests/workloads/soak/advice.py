@@ -1,53 +1,38 @@
-"""An operator who repairs the cluster only with the steps of `doctor` and `restore status`.
+"""An operator who repairs the cluster with the steps of `doctor`, from the top.
 
-The operator cannot see the journal, and no step gets permission to lose data.
+The test only answers what a person at the machines would know: whether a machine or disk is lost
+for good, and so whether anything better than a step's loss exists.
 """
 
 import json
+import os
+import re
 import subprocess
+import time
 
-from cluster import Cluster, Outcome
-from hosts import query, require
-from journal import Violation
+from commands import TIMEOUT, ask, execute, log
+from data import BORROWED, KEEPER, PLAIN, owner_of
+from hosts import Failed, absence, require
+from journal import ROLLBACK, WIPE, Violation
+from machines import DATA_DIR
 
-# These findings report a busy machine, and crashes that the test has caused.
-EXPECTED = {"master", "crash_loop"}
-# All machines are back with their disks, so the operator waits instead of giving one up.
-FOR_LOST_MACHINES = {"mark_gone", "recover", "replace", "restore"}
+# These findings are about the past, such as the test's crashes, or about a busy machine.
+PAST = re.compile(r"at p99, an fsync|round trip|unplanned elections|power cycles")
+# A command that has succeeded gets this many seconds to take effect.
+PATIENCE = 3
+FOR_LOST_DATA = {"recover", "replace", "restore", "keep_returned"}
 
 
 def findings():
     # The exit code is not 0 if there are findings.
-    done = subprocess.run(["./holdfast", "doctor", "-o", "json"], capture_output=True, check=False)
+    words = ["timeout", str(2 * TIMEOUT), "holdfast", "doctor", "-o", "json"]
+    done = subprocess.run(words, capture_output=True, check=False)
     require(done.stdout, f"doctor: {done.stderr}")
-    found = json.loads(done.stdout)["findings"]
-    return [it for it in found if it["kind"] not in EXPECTED and it["severity"] != "note"]
+    found = [it for it in json.loads(done.stdout)["findings"] if it["severity"] != "note"]
+    return [it for it in found if it["kind"] != "crash_loop" and not PAST.search(it["what"])]
 
 
-def commands(steps):
-    """Yields the alternatives that are commands, up to one that only needs patience."""
-    for step in steps:
-        kind = step["action"]["type"]
-        if kind in ("wait", "start_agent"):
-            return
-        gives_up_machine = kind in FOR_LOST_MACHINES or step["action"].get("force")
-        if step["kind"] == "change" and not gives_up_machine:
-            yield step
-
-
-def follow(cluster, found):
-    """Takes the first step that succeeds, preferring those that keep all data."""
-    if any(it["kind"] == "restore_unfinished" for it in found):
-        found = [query("restore status")]
-    steps = [step for it in found for step in commands(it["steps"])]
-    for step in sorted(steps, key=lambda it: it["gives_up_data"]):
-        if cluster.attempt(step["argv"]) != Outcome.REFUSED:
-            if "--lost" in step["argv"]:
-                cluster.old_advice.append(step["argv"])
-            return
-
-
-def for_lost(kind: str, instance: str) -> list[str]:
+def for_lost(kind, instance):
     """Returns the advised command of a kind for an instance on a lost machine, if there is one."""
     for step in (step for it in findings() for step in it["steps"]):
         if (step["action"]["type"], step["action"].get("instance")) == (kind, instance):
@@ -55,9 +40,161 @@ def for_lost(kind: str, instance: str) -> list[str]:
     return []
 
 
-def repeat(cluster: Cluster) -> None:
-    """Runs old advice while all is well, so that each command must be refused."""
-    while cluster.old_advice:
-        command = cluster.old_advice.pop()
-        if cluster.attempt(command) == Outcome.DONE:
-            raise Violation(f"outdated advice was accepted: {' '.join(command)}")
+class Operator:
+    def __init__(self, cluster):
+        self.cluster, self.data, self.attempt = cluster, cluster.data, cluster.attempt
+        self.taken, self.reported = {}, set()
+
+    def follow(self):
+        """Takes the first step that is possible, and returns what `doctor` has reported."""
+        found = findings()
+        for finding in found:
+            if (what := re.sub(r"\d+(\.\d+)? ?m?s\b", "…", finding["what"])) not in self.reported:
+                log(f"  doctor: {finding['what']} -> {finding['advice']}")
+                self.reported.add(what)
+        for finding in found:
+            is_restore = finding["kind"] == "restore_unfinished"
+            steps = ask("restore status")["steps"] if is_restore else finding["steps"]
+            # A step that did not help before must not keep the operator from the other findings.
+            before = len(self.taken)
+            if self.resolve(finding, steps) and len(self.taken) > before:
+                break
+        else:
+            self.remove_lost_agents()
+        return [it["what"] for it in found]
+
+    def resolve(self, finding, steps):
+        for step in steps:
+            action = step["action"]
+            match action["type"]:
+                case "start_agent" if action["agent"] not in self.cluster.dead:
+                    return False
+                case "mount_disk" if self.cluster.host_of(action["agent"]) not in self.cluster.new_disks:
+                    return False
+            key = step["command"] or step["text"]
+            # The operator knows that its own drain waits for a fault to end.
+            if "--cancel" in key and any("retire" in it.name for it in self.cluster.jobs):
+                continue
+            if time.monotonic() < self.taken.get(key, 0) + PATIENCE:
+                return False
+            if self.take(step) if step["kind"] == "change" else self.by_hand(finding, step):
+                self.taken[key] = time.monotonic()
+                return True
+        return False
+
+    def has_newest(self, agent, volume):
+        host = None if agent in self.cluster.dead else self.cluster.host_of(agent)
+        return bool(host) and volume in self.data.holders(host)
+
+    def is_dispensable(self, agent, volume):
+        """Two copies have the newest row if nothing was written since one was made."""
+        others = (it for it in self.cluster.agent_ids.values() if it != agent)
+        is_elsewhere = any(self.has_newest(it, volume) for it in others)
+        return is_elsewhere or not self.has_newest(agent, volume) or owner_of(volume) in self.data.harmed
+
+    def take(self, step):
+        """Runs a step's command, unless the test knows of better data than the step would keep."""
+        action, losses = step["action"], []
+        kind, agent, volume = action["type"], action.get("agent"), action.get("volume", "")
+        owner = action.get("instance") or owner_of(volume)
+        loss = WIPE if step["loses"] == "everything" else ROLLBACK
+        if kind == "mark_gone" and agent not in self.cluster.dead or action.get("force") and not owner:
+            return False
+        if kind == "reconcile":
+            self.cluster.exempt_from_budget()
+        elif kind in FOR_LOST_DATA or kind in ("keep_copy", "restore_volume"):
+            is_harmless = not step["gives_up_data"] or self.has_newest(agent, volume)
+            is_best = self.data.may_lose(owner) and (loss != WIPE or owner not in self.data.saved)
+            if not is_harmless and not is_best:
+                return False
+            losses = [(owner, loss)] * self.data.may_lose(owner)
+        elif kind in ("trash_volume", "forget_volume") and not self.is_dispensable(agent, volume):
+            return False
+        if kind in ("trash_volume", "keep_recovered") and self.data.may_lose(owner):
+            losses = [(owner, ROLLBACK)]
+        result = self.attempt(step["argv"], losses)
+        if not result.is_refused and "--lost" in step["argv"] and kind != "forget_volume":
+            self.cluster.old_advice.append(step["argv"])
+        return not result.is_refused
+
+    def by_hand(self, finding, step):
+        """Carries out a step that is only a text, if it is one that a soak can cause."""
+        text = step["text"]
+        if found := re.search(r"holdfast-volume-backup restore (\w+) (\S+) NEW_AGENT ([\w-]+)", text):
+            return self.restore_backup(*found.groups())
+        if found := re.search(r"finish the import into (\S+)/(\w+)/([\w-]+)", text):
+            agent, role, volume = found.groups()
+            return self.restore_backup(role, agent, volume)
+        if found := re.search(r"holdfast (volume forget \w+)", text):
+            return self.forget(found[1], re.search(r"\w+/([\w.-]+)\b", finding["what"])[1])
+        if found := re.search(r"to keep \S+, run `holdfast (volume destroy (\S+)/\w+/(\S+))`", text):
+            return self.is_dispensable(found[2], found[3]) and self.attempt(f"{found[1]} --yes")
+        if found := re.search(r"holdfast (backup scan \w+)", finding["what"]):
+            return self.attempt(found[1])
+        if found := re.search(r"holdfast (volume destroy (\S+)/\w+/(\S+) --lost)", text):
+            return not self.has_newest(found[2], found[3]) and self.attempt(f"{found[1]} --yes")
+        if found := re.search(r"holdfast (agent adopt ([\w-]+))", text):
+            return found[2] not in self.cluster.dead and self.attempt(f"{found[1]} --yes")
+        if "release-disk" in text:
+            hosts = [it for it in self.cluster.new_disks if it in finding["what"]]
+            return any(execute(f"agent release-disk {DATA_DIR}", host=it) for it in hosts)
+        if "heal --resume" in text:
+            return self.attempt("heal --resume")
+        if finding["kind"] == "restart_pending" or "restart" in text and finding["kind"] == "damaged_file":
+            return self.restart_one(finding["what"])
+        if "drill" in finding["what"]:
+            self.cluster.timers.start("drill", "--rounds=1")
+        return False
+
+    def restart_one(self, report):
+        cluster = self.cluster
+        names = {it: [it, cluster.agent_ids.get(it, it).rpartition("-")[2]] for it in cluster.agents}
+        names |= {host: [host, f"master {it['id']}"] for host, it in cluster.servers().items()}
+        for host in (it for it in cluster.masters + cluster.agents if it in names):
+            is_free = not any({host, "masters"} & it.locks for it in cluster.jobs)
+            if is_free and any(re.search(rf"\b{re.escape(it)}\b", report) for it in names[host]):
+                cluster.systemctl("restart", host)
+                return True
+        return False
+
+    def restore_backup(self, role, lost, volume):
+        """Restores onto the agent that has lost the volume, or else onto any that takes it."""
+        if volume == BORROWED or not self.data.may_lose(volume):
+            return False
+        os.environ["RESTIC_REPOSITORY"] = f"/mnt/backups/{role}-volumes"
+        working = [it["id"] for it in ask("agent list") if it["state"] == "active"]
+        for target in sorted(working, key=lost.__ne__):
+            words, losses = ["restore", role, lost, target, volume], [(volume, ROLLBACK)]
+            if self.attempt(words, losses, program="holdfast-volume-backup", timeout=4 * TIMEOUT):
+                return True
+        return False
+
+    def forget(self, command, volume):
+        """Accepts an empty volume only if no backup has its rows."""
+        if volume == BORROWED:
+            # Once the instance has its own volume, this one has no data that anybody needs.
+            names = [it["id"] for it in ask("volume list")]
+            return any(it.startswith(f"{BORROWED}.") for it in names) and self.attempt(f"{command} --yes")
+        if volume == KEEPER or volume in self.data.saved or not self.data.may_lose(volume):
+            return False
+        result = self.attempt(f"{command} --yes", [(volume, WIPE)])
+        if result and volume == PLAIN:
+            self.cluster.lacks_plain = True
+        return result
+
+    def remove_lost_agents(self):
+        """The last step of the runbook, which `doctor` leaves to a person if it gives up a volume."""
+        try:
+            listed = ask("agent list")
+        except Failed:
+            return
+        for agent in listed:
+            if agent["id"] in self.cluster.dead and absence(agent) in ("lost", "planned"):
+                self.attempt(f"agent gone {agent['id']} --yes")
+
+    def repeat_old_advice(self):
+        """Runs old advice while all is well, so that each command must be refused."""
+        while self.cluster.old_advice:
+            command = self.cluster.old_advice.pop()
+            if self.attempt(command):
+                raise Violation(f"outdated advice was accepted: {' '.join(command)}")

@@ -6,6 +6,7 @@ So no stop and no advice has the excuse of a race, and no verdict depends on a d
 
 import json
 import shutil
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -13,7 +14,9 @@ from typing import Any
 import advice
 import hosts
 from checks import expect
-from cluster import Cluster, Outcome, agent_states, instances, log, members, open_jobs
+from cluster import Cluster, agent_states, instances, open_jobs
+from commands import log
+from data import members
 from hosts import holdfast, query, require, until
 from journal import Violation, is_available
 from member import Ledger, open_ledger
@@ -38,13 +41,13 @@ def harm(ledger: Ledger, action: dict[str, Any], host: str) -> str:
 
 class Database:
     def __init__(self, cluster: Cluster, rng: Random) -> None:
-        self.attempt, self.rng, self.size = cluster.attempt, rng, SIZE
+        self.cluster, self.attempt, self.rng, self.size = cluster, cluster.attempt, rng, SIZE
         self.folder = Path("database").resolve()
         self.folder.mkdir()
         self.folder.chmod(0o777)
         program = shutil.copy(Path(__file__).with_name("member.py"), self.folder)
         run = f"exec /usr/bin/python3 -S {program}"
-        self.definition = cluster.definition("group", rng, None) | {
+        self.definition = cluster.definition("group", rng) | {
             "name": NAME,
             "order": "parallel",
             "command": f"{run} serve",
@@ -55,7 +58,8 @@ class Database:
             "replicated": True,
             "min_ready": "1s",
         }
-        del self.definition["health"]
+        del self.definition["health"], self.definition["backup"]["every"]
+        self.definition["backup"]["keep"] = {"last": 1}
         self.hosts = {it["id"]: it["hostname"] for it in until(lambda: query("agent list"))}
         # The hosts without power, and those whose agent alone is down.
         self.off: set[str] = set()
@@ -123,22 +127,20 @@ class Database:
         for name in names:
             host = voters[name]["host"]
             if name == names[-1] and self.rng.random() < 0.4:
-                log(f"  the agent of {name} on {host} fails")
-                hosts.kill_agent(host)
+                self.cluster.kill(host)
                 self.silent.add(host)
             else:
                 self.switch_off(host)
         self.await_outage(names)
 
     def switch_off(self, host: str) -> None:
-        log(f"  {host} is off")
-        hosts.power_off(host)
+        self.cluster.power_off(host)
         self.silent.discard(host)
         self.off.add(host)
 
     def repair(self, host: str) -> None:
-        log(f"  {host} is repaired")
-        hosts.power_on(host)
+        self.cluster.power_on(host)
+        self.cluster.systemctl("start", host)
         self.off.discard(host)
         self.silent.discard(host)
         until(lambda: expect(host, agent_states()[host], "active"))
@@ -153,7 +155,7 @@ class Database:
     def lose_two(self, names: list[str]) -> None:
         self.lose(names[:2])
         for host in self.off | self.silent:
-            hosts.await_timeout(host)
+            until(partial(self.cluster.require_absence, host, is_lost=True))
         until(self.consult)
         self.repair(self.rng.choice(sorted(self.off | self.silent)))
         until(self.heal)
@@ -193,7 +195,7 @@ class Database:
     def take(self, step: Step) -> None:
         """Takes a step, which the leader must refuse if it would do harm by now."""
         wrong = harm(self.ledger(), step["action"], self.host_in(step))
-        if self.attempt(step["argv"]) == Outcome.DONE and wrong:
+        if self.attempt(step["argv"]) and wrong:
             raise Violation(f"the leader has accepted `{step['command']}`, but {wrong}")
 
     def is_possible(self, step: Step) -> bool:

@@ -1,8 +1,9 @@
-"""Shows that the checks notice each kind of violation. Every soak run begins with this."""
+"""Shows that the checks notice each kind of violation."""
 
 import os
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest import TestCase
 
 from database import harm
 from journal import ROLLBACK, WIPE, Journal, Violation
@@ -30,35 +31,35 @@ CASES = [
 ]
 
 
-def test_verdicts():
-    for lines, loss, expected in CASES:
-        with TemporaryDirectory() as folder:
-            journal, verdict = Journal(Path(folder, "journal")), "safe"
-            journal.path.write_text(BEGINNING)
-            journal.read()
-            for run in journal.runs.values():
-                run.was_available = True
-            journal.allowed_losses["db-0", loss] = 1
-            journal.path.write_text(f"{BEGINNING}{lines}\n")
-            try:
+class Verdicts(TestCase):
+    def test_rows(self):
+        for lines, loss, expected in CASES:
+            with TemporaryDirectory() as folder:
+                journal, verdict = Journal(Path(folder, "journal")), "safe"
+                journal.path.write_text(BEGINNING)
                 journal.read()
-            except Violation as violation:
-                verdict = str(violation)
-            assert expected in verdict, (lines, verdict)
+                for run in journal.runs.values():
+                    run.was_available = True
+                journal.allowed_losses["db-0", loss] = 1
+                journal.path.write_text(f"{BEGINNING}{lines}\n")
+                try:
+                    journal.read()
+                except Violation as violation:
+                    verdict = str(violation)
+                assert expected in verdict, (lines, verdict)
 
-
-def test_database_verdicts() -> None:
-    ledger = Ledger(committed=5)
-    for name, position in ("a", 5), ("b", 5), ("c", 1):
-        ledger.voters[name] = Voter(id=name, position=position, host=name, pid=os.getpid(), task="")
-    replace = {"type": "replace", "instance": "a"}
-    assert not harm(ledger, replace, "a")
-    assert "another machine" in harm(ledger, replace, "d")
-    assert "works" in harm(ledger, {"type": "recover"}, "a")
-    for name, violations in ("b", 0), ("a", 1):
-        with ledger.keeping_quorum("a stop"):
-            ledger.voters[name]["pid"] = 0
-        assert len(ledger.violations) == violations
-        assert "no quorum" in harm(ledger, replace, "a")
-    del ledger.voters["b"]
-    assert "newest data" in harm(ledger, {"type": "mark_gone"}, "a")
+    def test_database(self):
+        ledger = Ledger(committed=5)
+        for name, position in ("a", 5), ("b", 5), ("c", 1):
+            ledger.voters[name] = Voter(id=name, position=position, host=name, pid=os.getpid(), task="")
+        replace = {"type": "replace", "instance": "a"}
+        assert not harm(ledger, replace, "a")
+        assert "another machine" in harm(ledger, replace, "d")
+        assert "works" in harm(ledger, {"type": "recover"}, "a")
+        for name, violations in ("b", 0), ("a", 1):
+            with ledger.keeping_quorum("a stop"):
+                ledger.voters[name]["pid"] = 0
+            assert len(ledger.violations) == violations
+            assert "no quorum" in harm(ledger, replace, "a")
+        del ledger.voters["b"]
+        assert "newest data" in harm(ledger, {"type": "mark_gone"}, "a")

@@ -1,6 +1,9 @@
 #!/bin/bash
-# The command of each instance. It appends rows to its volumes, and reports each to the journal.
+# The command of each owner. It appends rows to its volumes, and reports each to the journal.
+# With ROWS, it ends after that many.
 [ "$RELEASE" != broken ] || exit 3
+# A clone has the rows of another owner.
+[[ $HOLDFAST_INSTANCE != clone-* ]] || exec sleep infinity
 id=$$-$SRANDOM
 report() { echo "$1 $id ${*:2}" >>"$JOURNAL"; }
 
@@ -8,16 +11,18 @@ report() { echo "$1 $id ${*:2}" >>"$JOURNAL"; }
 persist() { until sync "$1/rows" "$1/"; do (($? > 128)) || exit 4; done; }
 
 : >>main/rows
+# A full disk may have taken only a part of the last row.
+[ -z "$(tail -c 1 main/rows)" ] || truncate -s "-$(tail -n 1 main/rows | wc -c)" main/rows
 persist main
 mapfile -t rows <main/rows
 count=${#rows[@]} newest=0@none
 ((count == 0)) || newest=${rows[-1]}
 
 # A stop takes a few more rows, so a copy that is made too early lacks them.
-final=
+final=${ROWS:+$((count + ROWS))}
 trap '[ -n "$final" ] || { report signalled; final=$((count + 4)); }' TERM
-report started "$HOLDFAST_INSTANCE" "$MESOS_TASK_ID" "$HOLDFAST_HOST" $PPID "$count" "$newest" \
-  "$RELEASE" "$TOKEN"
+report started "$HOLDFAST_INSTANCE" "$MESOS_TASK_ID" "${MESOS_AGENT_ENDPOINT%:*}" \
+  $PPID "$count" "$newest" "$RELEASE" "$TOKEN"
 # This gives a throttled move something to copy.
 head -c 131072 /dev/urandom >main/padding
 # A read from this pipe pauses without a child process.
