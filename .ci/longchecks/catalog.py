@@ -4,6 +4,7 @@ The minutes after `within` and `workload` only end a command that hangs.
 """
 
 from dataclasses import replace
+from pathlib import Path
 
 from .check import Build, Check, Mode, Need, Reads
 
@@ -37,6 +38,7 @@ NOT_INSTALLED = Need(
 RELEASES = ["0bda1998", "ff94c85b", "aa4a335e", "7a9f6a56", "604c3a8e", "28d7c57"]
 COMMAND_LINE_RELEASES = RELEASES[: RELEASES.index("aa4a335e") + 1]
 SEEDS_PER_CHECK = 250
+LISTS = sorted((Path(__file__).parents[2] / "tests/workloads/soak/lists").glob("*.txt"))
 
 
 def with_release(commit: str, check: Check) -> Check:
@@ -82,7 +84,7 @@ def workload(name: str, minutes: int, arguments: str, mode: Mode = BESIDE) -> Ch
         name if "/" in name else f"workloads/{name}",
         f"workload {minutes} {arguments}",
         mode,
-        WITH_DOCS if kind in (*from_manual, "deployment") else Reads.BINARY,
+        WITH_DOCS if kind in (*from_manual, "deployment", "soak") else Reads.BINARY,
         (TESTS,) if kind in (*from_manual, "framework", "soak") else (),
         (LOOP,),
     )
@@ -139,7 +141,11 @@ CHECKS = [
     with_release(
         "ff94c85b", workload("self-managed/converted", 30, 'self-managed converted "$release"')
     ),
-    *(workload(f"soak/{seed}", 30, f"soak {seed}") for seed in range(1, 21)),
+    *(workload(f"soak/{it.stem}", 30, f"soak tests/workloads/soak/lists/{it.name}") for it in LISTS),
+    with_release(
+        RELEASES[0],
+        Check("soak/campaign", "soak_campaign", ALONE, WITH_DOCS, (TESTS,), (LOOP,)),
+    ),
     Check("drills/masters", "master_drills 3", OFFLINE),
     Check("drills/agents", "agent_drills 3", OFFLINE),
     Check("machine-loss", "machine_loss", OFFLINE),

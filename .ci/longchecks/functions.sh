@@ -28,6 +28,12 @@ workload() {
   KEEPER=$target/debug/examples/keeper within "$1" tests/workloads/run "$holdfast" "${@:2}"
 }
 
+# Runs new seeds. The directory keeps the lists and logs of failures, and the pairs for the next run.
+soak_campaign() {
+  KEEPER=$target/debug/examples/keeper RELEASE=$release within 90 \
+    tests/workloads/soak/campaign.py "$holdfast" /var/tmp/holdfast-soak --steps 1000 --no-shortening
+}
+
 machine_loss() {
   start_cluster loss
   drill loss machine-loss --rounds 10
