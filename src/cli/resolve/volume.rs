@@ -35,6 +35,17 @@ impl VolumeSelector {
         find(client, self.name(), self.agent.as_deref(), self.role.as_deref()).await
     }
 
+    /// Like `find`, for a command that may give up data. A volume that somebody has put in the
+    /// trash could be the one that is meant, so only the copies of jobs leave an id unambiguous.
+    pub(in crate::cli) async fn find_to_give_up(
+        &self,
+        client: &mut Client,
+    ) -> Result<Raw<Volume>, Failure> {
+        let (agent, role) = (self.agent.as_deref(), self.role.as_deref());
+        let is_copy = |it: &Volume| is_extra(it) || it.move_id.is_some() && is_trashed(it);
+        find_preferring(client, self.name(), agent, role, |it| !is_copy(it)).await
+    }
+
     /// Like `find`, but among several volumes it prefers those in the trash.
     pub(in crate::cli) async fn find_trashed(
         &self,
@@ -55,18 +66,19 @@ impl VolumeSelector {
     }
 }
 
-/// Returns the one volume with this id, or with this name of the form `AGENT/ROLE/ID`. The extra
-/// copies that a move makes or leaves in the trash do not make an id ambiguous.
+/// Returns the one volume with this id, or with this name of the form `AGENT/ROLE/ID`. Copies that
+/// no task can use, such as those in the trash, do not make an id ambiguous.
 pub(in crate::cli) async fn find(
     client: &mut Client,
     name: &str,
     agent: Option<&str>,
     role: Option<&str>,
 ) -> Result<Raw<Volume>, Failure> {
-    let is_copy = |entry: &Volume| {
-        entry.incoming || entry.superseded || entry.move_id.is_some() && is_trashed(entry)
-    };
-    find_preferring(client, name, agent, role, |entry| !is_copy(entry)).await
+    find_preferring(client, name, agent, role, |it| !is_extra(it) && !is_trashed(it)).await
+}
+
+fn is_extra(entry: &Volume) -> bool {
+    entry.incoming || entry.superseded
 }
 
 fn is_trashed(entry: &Volume) -> bool {

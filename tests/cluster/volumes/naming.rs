@@ -60,8 +60,19 @@ async fn an_id_alone_names_a_volume_where_it_is_unique() {
     cli.fails("volume destroy v1 --yes", "S0/ads/v1, S1/ads/v1");
     cli.fails("volume destroy v2 --yes", "there is no such volume 'v2'");
     cli.fails("volume destroy v1 --agent S1 --role web --yes", "no volume 'v1' of role 'web'");
+
+    // A copy in the trash cannot be meant by a command that uses the volume.
+    cli.text("volume destroy S0/ads/v1 --grace 1h --yes --wait");
+    for command in
+        ["volume grow v1 --by 8 --reserve --wait", "volume protect v1", "run --volume v1 true"]
+    {
+        cli.text(command);
+    }
+    for command in ["destroy v1 --yes", "shrink v1 --by 8", "unprotect v1"] {
+        cli.fails(&format!("volume {command}"), "S0/ads/v1, S1/ads/v1");
+    }
     cli.text("volume destroy v1 --agent S0 --yes --wait");
-    assert_eq!(cli.json("volume inspect v1")["size"], 64.0);
+    assert_eq!(cli.json("volume inspect v1")["size"], 72.0);
     dev.assert_no_errors();
 }
 

@@ -179,7 +179,7 @@ pub(crate) async fn run(
         Command::Protect(care) => care.send(client, output, SafeguardChange::Protect).await,
         Command::Unprotect(care) => care.send(client, output, SafeguardChange::Unprotect).await,
         Command::Destroy(Destroy { which, yes, grace, force, lost, version, mutation }) => {
-            let volume = which.find(client).await?;
+            let volume = which.find_to_give_up(client).await?;
             let call = if grace.is_some() {
                 safeguard::call(&volume, SafeguardChange::Trash, grace)
             } else {
@@ -200,7 +200,7 @@ pub(crate) async fn run(
         }
         Command::Grow(grow) => grow.run(client, output).await,
         Command::Shrink(Shrink { resize: Resize { which, by, version, mutation }, force }) => {
-            let entry = which.find(client).await?;
+            let entry = which.find_to_give_up(client).await?;
             let value = megabytes("--by", &by)?.as_scalar().map_or(0.0, |it| it.to_f64());
             if !force {
                 check_fits(&entry, value)?;

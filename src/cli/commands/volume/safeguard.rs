@@ -33,7 +33,8 @@ impl SafeguardArgs {
     ) -> Result<(), Failure> {
         let volume = match change {
             SafeguardChange::Restore => self.which.find_trashed(client).await?,
-            _ => self.which.find(client).await?,
+            SafeguardChange::Protect => self.which.find(client).await?,
+            _ => self.which.find_to_give_up(client).await?,
         };
         let (call, done) = (call(&volume, change, None), confirmation(&volume, change));
         self.mutation.send(client, output, call, self.version.if_version, &done).await
