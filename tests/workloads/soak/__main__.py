@@ -8,7 +8,7 @@ are checked from outside. A seed chooses the steps, but their timing varies betw
 - `actions/`: the kinds of steps
 - `machines.py`, `cluster.py`, `programs.py`: the hosts, the wanted state, and the other clients
 - `writer.sh`, `journal.py`, `data.py`: the owners' rows, and the safety checks of what they report
-- `commands.py`, `advice.py`, `checks.py`: the operator, and the state that must be reached
+- `commands.py`, `advice.py`, `agent_logs.py`, `checks.py`: the operator, and the state that must be reached
 - `member.py`, `database.py`: the replicated database, and its incidents
 """
 

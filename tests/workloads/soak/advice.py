@@ -9,12 +9,14 @@ import os
 import re
 import subprocess
 import time
+from pathlib import Path
 
 from commands import TIMEOUT, ask, execute, log
 from data import BORROWED, KEEPER, PLAIN, owner_of
 from hosts import Failed, absence, require
 from journal import ROLLBACK, WIPE, Violation
-from machines import DATA_DIR
+from machines import DATA_DIR, WORK_DIR
+from programs import TIMERS
 
 # These findings are about the past, such as the test's crashes, or about a busy machine.
 PAST = re.compile(r"at p99, an fsync|round trip|unplanned elections|power cycles")
@@ -49,7 +51,7 @@ class Operator:
         """Takes the first step that is possible, and returns what `doctor` has reported."""
         found = findings()
         for finding in found:
-            if (what := re.sub(r"\d+(\.\d+)? ?m?s\b", "…", finding["what"])) not in self.reported:
+            if (what := re.sub(r"\d+(\.\d+)? ?(m?s|seconds)\b", "…", finding["what"])) not in self.reported:
                 log(f"  doctor: {finding['what']} -> {finding['advice']}")
                 self.reported.add(what)
         for finding in found:
@@ -69,6 +71,9 @@ class Operator:
             match action["type"]:
                 case "start_agent" if action["agent"] not in self.cluster.dead:
                     return False
+                # The newer state of a reverted disk no longer exists.
+                case "mount_disk" if "put back the newer" in step["text"]:
+                    continue
                 case "mount_disk" if self.cluster.host_of(action["agent"]) not in self.cluster.new_disks:
                     return False
             key = step["command"] or step["text"]
@@ -127,8 +132,12 @@ class Operator:
             return self.restore_backup(role, agent, volume)
         if found := re.search(r"holdfast (volume forget \w+)", text):
             return self.forget(found[1], re.search(r"\w+/([\w.-]+)\b", finding["what"])[1])
-        if found := re.search(r"to keep \S+, run `holdfast (volume destroy (\S+)/\w+/(\S+))`", text):
+        if found := re.match(r"(?:to keep \S+, )?run `holdfast (volume destroy (\S+)/\w+/(\S+))`", text):
             return self.is_dispensable(found[2], found[3]) and self.attempt(f"{found[1]} --yes")
+        if found := re.search(r"holdfast (reservation delete rsv-\w+)", text):
+            return self.attempt(f"{found[1]} --yes")
+        if found := re.search(r"holdfast ((reservation|volume) move \S+ --to [\w-]+)", text):
+            return self.attempt(found[1])
         if found := re.search(r"holdfast (backup scan \w+)", finding["what"]):
             return self.attempt(found[1])
         if found := re.search(r"holdfast (volume destroy (\S+)/\w+/(\S+) --lost)", text):
@@ -138,6 +147,19 @@ class Operator:
         if "release-disk" in text:
             hosts = [it for it in self.cluster.new_disks if it in finding["what"]]
             return any(execute(f"agent release-disk {DATA_DIR}", host=it) for it in hosts)
+        if "holdfast ca rotate" in text and not any("keys" in it.locks for it in self.cluster.jobs):
+            return self.finish_rotation()
+        if found := re.search(r"holdfast (framework teardown ([\w-]+))", text):
+            # Restored masters still know a framework that has subscribed again under a new id.
+            file = Path(f"{KEEPER}.id")
+            is_retired = file.exists() and file.read_text() != found[2]
+            return is_retired and self.attempt(f"{found[1]} --yes")
+        if finding["what"].endswith("no definition: clone"):
+            return self.cluster.define_clone()
+        if found := "An empty work" in text and re.search(r"(S\d+) \(now (S\d+)\)", finding["what"]):
+            return self.leave_empty_work_dir(*found.groups())
+        if found := re.search(r"settings differ: ([\w-]+) .*?(\d\w+) on", finding["what"]):
+            return self.attempt(f"settings set --master-flag {found[1]}={found[2]}")
         if "heal --resume" in text:
             return self.attempt("heal --resume")
         if finding["kind"] == "restart_pending" or "restart" in text and finding["kind"] == "damaged_file":
@@ -145,6 +167,24 @@ class Operator:
         if "drill" in finding["what"]:
             self.cluster.timers.start("drill", "--rounds=1")
         return False
+
+    def finish_rotation(self):
+        result = self.attempt("ca rotate --yes --timeout 3s")
+        if result:
+            self.cluster.timers.outdated.update(TIMERS)
+            self.cluster.save_keys()
+        return result
+
+    def leave_empty_work_dir(self, old, new):
+        cluster, host = self.cluster, self.cluster.host_of(old)
+        if not host or host in cluster.new_disks or any(host in it.locks for it in cluster.jobs):
+            return False
+        cluster.systemctl("stop", host)
+        cluster.power_off(host)
+        cluster.replace_disk(host, WORK_DIR)
+        cluster.power_on(host)
+        cluster.systemctl("start", host)
+        return self.attempt(f"agent gone {new} --yes")
 
     def restart_one(self, report):
         cluster = self.cluster

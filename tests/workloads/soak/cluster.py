@@ -94,6 +94,8 @@ class Cluster(Machines):
         self.data = Data(Path("journal").resolve())
         self.jobs, self.background = [], {}
         hosts.shell("ln holdfast current")
+        # Whether the masters may have run at the last release's level in this round.
+        self.has_left_release = self.started_on_release = starts_on_release
         self.can_upgrade, self.packaging = starts_on_release, installed.PACKAGING
         self.install("release" if starts_on_release else "current")
         # Whether the cluster has the last release's features alone.
@@ -102,6 +104,8 @@ class Cluster(Machines):
         self.services = {name: self.definition(name, rng) for name in SIZES}
         self.sizes = {name: 20 for name in (*VOLUMES, BORROWED) if name != PLAIN}
         self.is_protected = self.lacks_plain = False
+        # The copy of the plain volume that the operator has put in the trash last.
+        self.trashed = self.plain_host = None
         # The commands that end a temporary change, since a restore may bring that back.
         self.undone = set()
         # Whether the masters may have another state than the above, after an unknown outcome.
@@ -189,12 +193,18 @@ class Cluster(Machines):
         copies = [it for it in ask("volume list") if it["id"] == PLAIN]
         if any(not is_trashed(it) for it in copies):
             return
-        for copy in (it for it in copies if not it.get("move_id") and not self.lacks_plain):
-            self.attempt(f"volume restore {copy['volume']}")
+        if self.trashed in [it["volume"] for it in copies] and not self.lacks_plain:
+            self.attempt(f"volume restore {self.trashed}")
         if self.lacks_plain:
-            working = [it["hostname"] for it in ask("agent list") if it["state"] == "active"]
-            working = [it for it in working if it not in {copy["hostname"] for copy in copies}]
-            self.may_differ |= any(map(self.create_plain, set(working) & set(self.agents)))
+            working = {it["hostname"] for it in ask("agent list") if it["state"] == "active"}
+            working = (working & set(self.agents)) - {copy["hostname"] for copy in copies}
+            # A call with an unknown outcome may still arrive, so its repeat goes to the same host.
+            for host in [self.plain_host] if self.plain_host in self.agents else sorted(working):
+                result = self.create_plain(host)
+                self.plain_host = None if result or result.is_refused else host
+                if not result.is_refused:
+                    self.may_differ = True
+                    break
 
     def attempt(self, command, losses=(), **options):
         """Runs a command that the cluster may refuse. If not refused, it may cause the `losses`."""
@@ -260,6 +270,7 @@ class Cluster(Machines):
     def go_back(self, last_call, issued):
         """Notes that the stopped masters lose what came after a call, as the runbook says."""
         self.client.go_back(last_call)
+        self.has_left_release = self.started_on_release
         self.may_differ = self.is_restored = self.has_left_files = True
         self.exempt_from_budget()
         if issued != self.issued:
@@ -303,6 +314,12 @@ class Cluster(Machines):
         if "clone" in [it["name"] for it in ask("service list")]:
             self.insist(self.attempt("service delete clone --delete-volumes --yes"))
 
+    def define_clone(self):
+        """Restored masters can delete a clone's volumes only once they have a definition again."""
+        self.may_differ = True
+        definition = json.dumps(self.services["single"] | {"name": "clone", "instances": 0})
+        return self.attempt("service apply -f -", stdin=definition)
+
     def undo(self, command):
         self.undone.add(command)
         self.attempt(command)
@@ -319,18 +336,6 @@ class Cluster(Machines):
             self.attempt("maintenance set -f -", stdin='{"windows": []}')
         if PLAIN not in busy:
             self.restore_plain()
-
-    def read_agent_logs(self):
-        """An agent that exits says what to do. The operator knows that no disk is a clone."""
-        for host in self.agents:
-            file = Path(f"{host}-{AGENT}.log")
-            last = file.read_text(errors="replace").strip().rpartition("\n")[2] if file.exists() else ""
-            is_down = (host, AGENT) in self.enabled and not self.is_running(host, AGENT)
-            is_disk_its_own = not any(host in it.locks and "swap" in it.name for it in self.jobs)
-            if is_down and is_disk_its_own and host not in self.off and "--rebuild-checkpoint" in last:
-                log(f"  {host}: holdfast agent --rebuild-checkpoint")
-                flags = f"{hosts.kernel_flags(host)} --rebuild-checkpoint"
-                self.units[host, AGENT] = installed.start(host, installed.unit(f"{AGENT}.service"), flags)
 
     def wanted(self):
         """Maps each instance that should run to its definition."""
@@ -395,6 +400,7 @@ class Cluster(Machines):
         self.save_masters()
         self.data.end_round()
         self.new_disks.clear()
+        self.has_left_release = self.can_upgrade
         self.timers.known, self.lacks_plain = list(self.masters), False
         if self.hidden:
             raise Violation(f"volumes were created below a mount point: {self.hidden}")

@@ -224,6 +224,10 @@ class PythonClient:
             except Error as error:
                 self.note(error)
 
+    def renew_cache(self):
+        """At the last release's level, the end of a move has no event, and only a full read shows it."""
+        self.cache = self.client.cache_volumes()
+
     def go_back(self, number):
         """Gives up the calls after one, while no master runs."""
         self.given_up.update(range(number + 1, self.started + 1))

@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from random import Random
 
+import agent_logs
 import checks
 from actions import KINDS, Skipped, Step
 from advice import Operator
@@ -60,7 +61,8 @@ class Run:
     def repair(self):
         """Ends the faults, continues the jobs, and follows `doctor` once. Returns its findings."""
         cluster = self.cluster
-        cluster.read_agent_logs()
+        with suppress(Failed):
+            agent_logs.follow(cluster)
         cluster.tick()
         self.advance(list(cluster.jobs))
         for duty in cluster.tidy, cluster.reapply, cluster.keeper.repair, cluster.timers.repair:
@@ -76,7 +78,7 @@ class Run:
             require(not job.stages, f"`{job.name}` does not end: {job.error}")
 
         try:
-            until(look)
+            self.until_stuck(look)
         except Failed as error:
             raise checks.Unsettled(error) from error
 
@@ -96,7 +98,17 @@ class Run:
             checks.matches_definitions(cluster)
             cluster.keeper.check()
 
-        until(look)
+        self.until_stuck(look)
+
+    def until_stuck(self, look):
+        """Waits for as long as the operator finds new steps, however slow the machine is."""
+        while True:
+            taken = len(self.operator.taken)
+            try:
+                return until(look)
+            except Failed:
+                if len(self.operator.taken) == taken:
+                    raise
 
     def check(self, check, *arguments):
         """A check may wait for a state, but no longer has the operator's help."""
@@ -113,6 +125,8 @@ class Run:
         self.check(checks.takes_writes, cluster, before)
         self.check(checks.nothing_retired_opens_a_port, cluster)
         self.check(checks.listed_backups_exist, cluster)
+        if cluster.has_left_release:
+            cluster.client.renew_cache()
         self.check(cluster.client.check)
         self.operator.repeat_old_advice()
         self.check(checks.refusals_change_nothing, cluster)

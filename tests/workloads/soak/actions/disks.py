@@ -2,6 +2,7 @@
 
 from functools import partial
 
+import agent_logs
 import installed
 from commands import log
 from hosts import shell
@@ -81,7 +82,7 @@ def corrupt_checkpoint(step):
     shell(f"dd if=/dev/zero of={path(host, WORK_DIR)}/meta/agent.redb count=16 conv=notrunc,fsync")
     cluster.systemctl("start", host)
     step.linger(1)
-    step.later(cluster.read_agent_logs, partial(cluster.learn_agent_id, host))
+    step.later(partial(agent_logs.follow, cluster), partial(cluster.learn_agent_id, host))
 
 
 @kind

@@ -151,6 +151,8 @@ def upgrade(step):
 
     def finish():
         must("upgrade finish --yes")
+        # A restore may go back to the earlier level.
+        cluster.undone.add("upgrade finish --yes")
         cluster.is_release = False
 
     there_and_back = install("current", 1) + install("release", -1)

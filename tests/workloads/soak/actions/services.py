@@ -187,5 +187,12 @@ def purge_framework(step):
     framework = file.read_text()
     cluster.attempt(f"framework teardown {framework} --yes")
     step.attempt(f"purge framework {framework} --yes", [(KEEPER, WIPE)])
-    # A purge that waits would destroy the volume in a later round.
-    step.later(lambda: [must(f"purge cancel {it}") for it in open_purges()], cluster.keeper.repair)
+
+    def start_over():
+        # A purge that waits would destroy the volume in a later round.
+        for purge in open_purges():
+            must(f"purge cancel {purge}")
+        if not cluster.keeper.listed("volume"):
+            Path(f"{KEEPER}.used").unlink(missing_ok=True)
+
+    step.later(start_over, cluster.keeper.repair)

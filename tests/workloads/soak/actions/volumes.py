@@ -74,7 +74,7 @@ def protect_volume(step):
 def trash_volume(step):
     """A slip, which the operator notices in time."""
     step.lock(PLAIN)
-    name = current(step, PLAIN)
+    name = step.cluster.trashed = current(step, PLAIN)
     step.attempt(f"volume destroy {name} --grace 24h --yes")
     step.later(step.cluster.restore_plain)
 

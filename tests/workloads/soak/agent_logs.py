@@ -1,0 +1,49 @@
+"""The operator's response to an agent that does not start. Its log says what to do."""
+
+import re
+import shutil
+from pathlib import Path
+
+import hosts
+import installed
+from commands import log
+from data import owner_of
+from journal import ROLLBACK
+from machines import AGENT, path
+
+
+def follow(cluster):
+    for host in (it for it in cluster.agents if (it, AGENT) in cluster.enabled):
+        # The operator knows that no disk is a clone, and which disks are swapped.
+        if host in cluster.off or any(host in it.locks and "swap" in it.name for it in cluster.jobs):
+            continue
+        text = Path(f"{host}-{AGENT}.log").read_text(errors="replace")
+        last_start, last_line = text.rpartition("agent starts")[2], text.strip().rpartition("\n")[2]
+        if cluster.is_running(host, AGENT):
+            is_waiting = re.search("asking the masters|rebuilding the", last_start)
+            if is_waiting and "registered" not in last_start and knows_no_master(cluster, host):
+                cluster.join(host, f"--agent {cluster.agent_ids[host]}")
+                cluster.systemctl("restart", host)
+        elif "--rebuild-checkpoint" in last_line:
+            if found := re.search(r"newest data: (.*); move them aside", last_line):
+                for folder in found[1].split(", "):
+                    move_aside(cluster, host, path(host, folder))
+            log(f"  {host}: holdfast agent --rebuild-checkpoint")
+            flags = f"{hosts.kernel_flags(host)} --rebuild-checkpoint"
+            cluster.units[host, AGENT] = installed.start(host, installed.unit(f"{AGENT}.service"), flags)
+
+
+def knows_no_master(cluster, host):
+    """Masters on new machines call only the agents that have their checkpoint."""
+    files = [path(host, "/etc/holdfast/agent.toml"), *path(host, "/var/lib").glob("**/known-masters")]
+    known = "".join(it.read_text() for it in files)
+    return not any(f"{it}:" in known for it in cluster.masters)
+
+
+def move_aside(cluster, host, folder):
+    """The test copies no rows back, so it counts them as lost with the masters' newer state."""
+    if folder.exists():
+        log(f"  {host}: {folder.name} is moved aside")
+        if folder.name in cluster.data.holders(host):
+            cluster.data.consent(owner_of(folder.name), ROLLBACK)
+        shutil.rmtree(folder)
