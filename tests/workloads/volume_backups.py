@@ -169,12 +169,24 @@ class VolumeBackups(SharedHost):
         require("was grown" in run(None, f"{ENVIRONMENT}; {restore} 2>&1"), "no warning")
         require(in_orders("cat rows").split() == ["precious"], "another backup was restored")
 
+    def lose_a_plain_volume(self) -> None:
+        """Its reservation has nothing but the disk that the lost volume leaves behind."""
+        agent = self.ids["S1"]
+        place = f"--agent {agent} --role files --size 16 --path notes"
+        holdfast(f"volume create notes {place} --reserve --wait")
+        run(None, f"{ENVIRONMENT}; holdfast-volume-backup save files")
+        shutil.rmtree(f"/run/hosts/{self.spare}{WORK_DIR}/volumes/roles/files/notes")
+        until(lambda: holdfast("volume destroy notes --lost --yes --wait"))
+        run(None, f"{ENVIRONMENT}; holdfast-volume-backup restore files {agent} {agent} notes")
+        (reservation,) = query("reservation list --field role=files")
+        require(reservation["quantities"] == {"disk": 16}, reservation)
+
 
 def main(folder: str) -> None:
     enter(folder)
     it = VolumeBackups(WORK_DIR)
     loss = it.lose_the_machine, it.interrupt_the_restore, it.restore
-    disk = it.age_out_a_backup_without_a_uid, it.lose_the_disk
+    disk = it.age_out_a_backup_without_a_uid, it.lose_the_disk, it.lose_a_plain_volume
     run_steps("volume-backups", it.start, it.back_up, *loss, *disk)
 
 
