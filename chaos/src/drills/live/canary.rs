@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use client::schema::{
-    AgentActivation, Label, Labels, Operation, Reservation, Resource, Scalar, TransactionRequest,
+    AgentActivation, ErrorReason, Label, Labels, Operation, Reservation, Resource, Scalar,
+    TransactionRequest,
 };
 use client::{Client, Error, StatusCode};
 use rand::seq::SliceRandom as _;
@@ -102,6 +103,12 @@ pub(super) async fn wait_for_removal(
     }
 }
 
+/// Returns whether a call has failed because its agent was marked unreachable or gone meanwhile.
+pub(super) fn has_lost_its_agent<T>(result: &anyhow::Result<T>) -> bool {
+    let error = result.as_ref().err().and_then(|it| it.downcast_ref::<Error>());
+    error.is_some_and(|it| it.reason() == ErrorReason::AgentNotFound)
+}
+
 fn label(key: &str, value: &str) -> Label {
     Label { key: key.to_owned(), value: Some(value.to_owned()) }
 }
@@ -184,6 +191,24 @@ fn damage(size_mb: f64, lacks_volume: bool) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_missing_agent_excuses_a_refusal() {
+        for (reason, expected) in
+            [(ErrorReason::AgentNotFound, true), (ErrorReason::Conflict, false)]
+        {
+            let report =
+                serde_json::json!({"reason": reason, "code": "", "message": "", "hint": ""});
+            let refusal = Error::Refused(Box::new(client::Response {
+                status: StatusCode::BAD_REQUEST,
+                headers: [].into_iter().collect(),
+                body: serde_json::to_vec(&report).unwrap().into(),
+                interruption: None,
+                follows_lost_attempt: false,
+            }));
+            assert_eq!(has_lost_its_agent(&Err::<(), _>(refusal).context("a call")), expected);
+        }
+    }
 
     #[test]
     fn the_size_shows_a_single_lost_or_repeated_call() {

@@ -277,7 +277,7 @@ impl Drill<'_> {
         results: Results<T>,
     ) -> anyhow::Result<Vec<T>> {
         let mut all: Vec<_> = std::mem::take(&mut self.canaries).into_iter().zip(results).collect();
-        let silent = all.iter().filter(|(_, result)| result.is_none());
+        let silent = all.iter().filter(|it| it.1.as_ref().is_none_or(canary::has_lost_its_agent));
         lost.extend(silent.map(|(canary, _)| canary.agent_id.clone()));
         all.retain(|(canary, _)| !lost.contains(&canary.agent_id));
         let (canaries, results): (Vec<_>, Results<T>) = all.into_iter().unzip();
