@@ -166,7 +166,21 @@ impl State {
         let is_needed = old.has_all_data(copy)
             && !self.recorded_state(old, copy).is_given_up()
             && !self.has_instance_left(old, copy);
-        old.loss(now, (copy, old.tag(copy).filter(|_| is_needed)?), old.owner(copy), cause)
+        let tag =
+            old.tag(copy).filter(|tag| is_needed && !self.goes_on_elsewhere(old, copy, tag))?;
+        old.loss(now, (copy, tag), old.owner(copy), cause)
+    }
+
+    /// Returns whether a volume has a complete copy in use on another agent, and so is not lost.
+    fn goes_on_elsewhere(&self, agent: &Agent, copy: &Resource, tag: &Tag) -> bool {
+        // Restored masters do not know of the moves after their backup.
+        let may_have_others = tag.history().is_copied || agent.has_holds();
+        may_have_others
+            && self.copies_with(tag.uid, copy).into_iter().any(|(holder, it)| {
+                holder.checkpoint_id != agent.checkpoint_id
+                    && holder.has_all_data(it)
+                    && !self.recorded_state(holder, it).is_given_up()
+            })
     }
 
     fn review_order(&mut self, now: Moment, record: &OperationRecord, events: &mut Vec<Effect>) {
@@ -204,6 +218,7 @@ impl State {
         match ending {
             Ending::Lost(creator)
                 if !is_replaced()
+                    && !self.goes_on_elsewhere(agent, volume, tag)
                     && !self.is_discarded_by_service(agent, volume)
                     && !self.has_instance_left(agent, volume) =>
             {
