@@ -10,6 +10,7 @@
 //! try AGENT VERB LIST | …    a dry run; several operations form a transaction
 //! why AGENT VERB LIST | …    the same on every agent; AGENT is ignored
 //! pass SECONDS               advances cluster time
+//! from-backup                the state becomes a restored backup of itself
 //! trash AGENT                trashed volumes and their deadlines
 //! shortfall                  what the machines of the agents lack
 //! quotas · weights           the settings, and the consumption of roles with quota
@@ -206,6 +207,10 @@ impl Runner {
             "alarms" => {
                 let alarms = self.state.alarms();
                 return alarms.map(|alarm| format!("{} {}", alarm.index, alarm.text)).collect();
+            }
+            "from-backup" => {
+                self.state.mark_restored();
+                return Vec::new();
             }
             "restore" => {
                 let state = &self.state;

@@ -5,7 +5,7 @@
 //! form CLUSTER                       lead MASTER ADDRESS TERM
 //! register WORKDIR declares=LIST [boot=N] [id=AGENT] [host=NAME] [applied=SEQ] [holds=LIST]
 //!     [settled=SEQ:OP[!reason],…] [fence=CLUSTER/INCARNATION/TERM]
-//!     [tasks=FRAMEWORK/TASK:STATE,…] [executors=FRAMEWORK/EXECUTOR,…]
+//!     [tasks=FRAMEWORK/TASK:STATE,…] [executors=FRAMEWORK/EXECUTOR,…] [copy=WORKDIR/ROLE/ID]
 //! reserve|unreserve|create|destroy AGENT OP LIST [from=LIST]
 //! grow|shrink AGENT OP VOLUME by=AMOUNT
 //! transact TX AGENT VERB LIST [by=…] | AGENT VERB LIST …
@@ -46,6 +46,7 @@ pub(crate) mod schedulers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent_protocol::copy::{CopyReport, CopyStamp};
 use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::{AgentInfo, Domain, Fence, OrderResult, Outcome, Registration};
 use agent_protocol::transfer::Scheme;
@@ -57,6 +58,7 @@ use resources::resource::quantity::{Limits, Quantities};
 use resources::set::Resources;
 use resources::types::id::{
     AgentId, CheckpointId, ClusterId, Incarnation, MasterId, OperationId, Principal, Seq, Term,
+    VolumeId, VolumeUid,
 };
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
@@ -348,7 +350,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         features: line.named.get("seen").map_or(Features::NONE, |_| Features::POSITIONS),
         seen_version: line.named.get("seen").map(|text| text.parse().unwrap()),
         ahead_of: line.named.get("ahead").map(|text| Term(text.parse().unwrap())),
-        copies: Vec::new(),
+        copies: Vec::from_iter(line.named.get("copy").map(|text| copy_report(text))),
         process_nonce: line.named.get("nonce").map(|text| text.parse().unwrap()),
         agent_id: line.named.get("id").map(|id| AgentId::parse(*id).unwrap()),
         fence,
@@ -383,6 +385,15 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         executors: schedulers::executor_names(line.text("executors")),
         imported: line.named.get("imported").map(|text| list(text)),
     }
+}
+
+/// Parses `WORKDIR/ROLE/ID`: a copy of the volume which that agent had before volumes got uids.
+fn copy_report(text: &str) -> CopyReport {
+    let [work_dir, role, id] = Vec::from_iter(text.split('/'))[..] else { panic!("{text}") };
+    let (place, volume_id) = (CheckpointId::parse(work_dir).unwrap(), VolumeId::parse(id).unwrap());
+    let uid = Some(VolumeUid::derive(&place, role, &volume_id, [0, 0]));
+    let stamp = CopyStamp { uid, ..CopyStamp::default() };
+    CopyReport { role: role.parse().unwrap(), volume_id, stamp, is_in_use: false }
 }
 
 fn settled(text: &str) -> Vec<OrderResult> {
