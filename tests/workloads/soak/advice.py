@@ -145,7 +145,7 @@ class Operator:
         if found := re.search(r"holdfast (agent adopt ([\w-]+))", text):
             return found[2] not in self.cluster.dead and self.attempt(f"{found[1]} --yes")
         if "release-disk" in text:
-            hosts = [it for it in self.cluster.new_disks if it in finding["what"]]
+            hosts = [it for it in self.cluster.new_disks if f"({it})" in finding["what"]]
             return any(execute(f"agent release-disk {DATA_DIR}", host=it) for it in hosts)
         if "holdfast ca rotate" in text and not any("keys" in it.locks for it in self.cluster.jobs):
             return self.finish_rotation()

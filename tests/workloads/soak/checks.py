@@ -210,6 +210,9 @@ def remove_everything(cluster):
             for role in {it["role"] for it in ask("reservation list")} - {"db"}:
                 cluster.attempt(f"purge role {role} --yes")
             cluster.attempt("apply -f absent.json --allow-data-loss")
+            # As in Mesos, a forced destroy leaves the volume's disk reserved.
+            if cluster.has_left_files and not ask("volume list"):
+                cluster.attempt("purge role db --yes")
         nothing_is_left(cluster)
 
     cluster.interrupt("pipeline")

@@ -112,8 +112,8 @@ class Cluster(Machines):
         self.may_differ = True
         # The id of each agent by its host, and the ids of those whose machines are written off.
         self.agent_ids, self.dead = {}, set()
-        # The hosts whose data disk was replaced in this round.
-        self.new_disks = set()
+        # The hosts whose data disk was replaced in this round, and in earlier ones.
+        self.new_disks, self.earlier_disks = set(), set()
         self.hung, self.hidden = set(), []
         self.is_restored = self.has_left_files = False
         self.backups, self.issued = [], 0
@@ -270,6 +270,7 @@ class Cluster(Machines):
     def go_back(self, last_call, issued):
         """Notes that the stopped masters lose what came after a call, as the runbook says."""
         self.client.go_back(last_call)
+        self.new_disks |= self.earlier_disks & set(self.agents)
         self.has_left_release = self.started_on_release
         self.may_differ = self.is_restored = self.has_left_files = True
         self.exempt_from_budget()
@@ -399,6 +400,7 @@ class Cluster(Machines):
     def end_round(self):
         self.save_masters()
         self.data.end_round()
+        self.earlier_disks |= self.new_disks
         self.new_disks.clear()
         self.has_left_release = self.can_upgrade
         self.timers.known, self.lacks_plain = list(self.masters), False

@@ -115,7 +115,8 @@ def readdress_agent(step):
     cluster.systemctl("stop", old)
     cluster.readdress(old, new)
     cluster.agent_ids[new] = cluster.agent_ids.pop(old)
-    cluster.new_disks |= {new} if old in cluster.new_disks else set()
+    for group in cluster.new_disks, cluster.earlier_disks:
+        group.update([new] * (old in group))
     step.locks.add(new)
     start = partial(cluster.systemctl, "start", new)
     back = partial(cluster.learn_agent_id, new)
