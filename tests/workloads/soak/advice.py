@@ -9,6 +9,7 @@ import os
 import re
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from commands import TIMEOUT, ask, execute, log
@@ -63,6 +64,7 @@ class Operator:
                 break
         else:
             self.remove_lost_agents()
+            self.restore_framework()
         return [it["what"] for it in found]
 
     def resolve(self, finding, steps):
@@ -134,6 +136,12 @@ class Operator:
             return self.forget(found[1], re.search(r"\w+/([\w.-]+)\b", finding["what"])[1])
         if found := re.match(r"(?:to keep \S+, )?run `holdfast (volume destroy (\S+)/\w+/(\S+))`", text):
             return self.is_dispensable(found[2], found[3]) and self.attempt(f"{found[1]} --yes")
+        if found := re.search(r"out of its file, and run `holdfast (volume destroy (\S+)/\w+/(\S+))`", text):
+            if not self.is_dispensable(found[2], found[3]):
+                return False
+            self.cluster.sizes.pop(found[3], None)
+            self.cluster.write_file()
+            return self.attempt(f"{found[1]} --yes")
         if found := re.search(r"holdfast (reservation delete rsv-\w+)", text):
             return self.attempt(f"{found[1]} --yes")
         if found := re.search(r"holdfast ((reservation|volume) move \S+ --to [\w-]+)", text):
@@ -215,11 +223,13 @@ class Operator:
             # Once the instance has its own volume, this one has no data that anybody needs.
             names = [it["id"] for it in ask("volume list")]
             return any(it.startswith(f"{BORROWED}.") for it in names) and self.attempt(f"{command} --yes")
-        if volume == KEEPER or volume in self.data.saved or not self.data.may_lose(volume):
+        if volume in self.data.saved or not self.data.may_lose(volume):
             return False
         result = self.attempt(f"{command} --yes", [(volume, WIPE)])
         if result and volume == PLAIN:
             self.cluster.lacks_plain = True
+        if result and volume == KEEPER:
+            Path(f"{KEEPER}.used").unlink(missing_ok=True)
         return result
 
     def remove_lost_agents(self):
@@ -231,6 +241,15 @@ class Operator:
         for agent in listed:
             if agent["id"] in self.cluster.dead and absence(agent) in ("lost", "planned"):
                 self.attempt(f"agent gone {agent['id']} --yes")
+
+    def restore_framework(self):
+        """`doctor` leaves a framework's lost volume to its operator if no backup of it was noted."""
+        with suppress(Failed):
+            if KEEPER in self.data.harmed and (found := ask(f"volume inspect {KEEPER}")).get("loss"):
+                if KEEPER in self.data.saved:
+                    self.restore_backup(KEEPER, found["loss"]["agent_id"], KEEPER)
+                else:
+                    self.forget(f"volume forget {found['uid']}", KEEPER)
 
     def repeat_old_advice(self):
         """Runs old advice while all is well, so that each command must be refused."""

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import hosts
 import installed
+from cluster import agent_states
 from commands import log
 from data import owner_of
 from journal import ROLLBACK
@@ -20,9 +21,12 @@ def follow(cluster):
         text = Path(f"{host}-{AGENT}.log").read_text(errors="replace")
         last_start, last_line = text.rpartition("agent starts")[2], text.strip().rpartition("\n")[2]
         if cluster.is_running(host, AGENT):
-            is_waiting = re.search("asking the masters|rebuilding the", last_start)
-            if is_waiting and "registered" not in last_start and knows_no_master(cluster, host):
-                cluster.join(host, f"--agent {cluster.agent_ids[host]}")
+            if "registered" in last_start or knows_a_master(cluster, host):
+                continue
+            # Masters at new addresses reach only the agents that have their checkpoint and address.
+            is_rebuilding = re.search("asking the masters|rebuilding the", last_start)
+            if is_rebuilding or host not in agent_states():
+                cluster.join(host, f"--agent {cluster.agent_ids[host]}" if is_rebuilding else "")
                 cluster.systemctl("restart", host)
         elif "--rebuild-checkpoint" in last_line:
             if found := re.search(r"newest data: (.*); move them aside", last_line):
@@ -33,11 +37,10 @@ def follow(cluster):
             cluster.units[host, AGENT] = installed.start(host, installed.unit(f"{AGENT}.service"), flags)
 
 
-def knows_no_master(cluster, host):
-    """Masters on new machines call only the agents that have their checkpoint."""
+def knows_a_master(cluster, host):
     files = [path(host, "/etc/holdfast/agent.toml"), *path(host, "/var/lib").glob("**/known-masters")]
     known = "".join(it.read_text() for it in files)
-    return not any(f"{it}:" in known for it in cluster.masters)
+    return any(f"{it}:" in known for it in cluster.masters)
 
 
 def move_aside(cluster, host, folder):

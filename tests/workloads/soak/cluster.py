@@ -181,7 +181,8 @@ class Cluster(Machines):
 
         ledger = {"name": "ledger", "role": "shop", "resources": {"cpus": 0.5, "mem": 64}}
         ledger["volumes"] = [volume("ledger-a"), volume("ledger-b")]
-        volumes = [volume("orders") | {"role": "shop"}, volume(BORROWED) | {"role": "db"}]
+        volumes = [volume("orders") | {"role": "shop"}]
+        volumes += [volume(BORROWED) | {"role": "db"}] if BORROWED in self.sizes else []
         Path(FILE).write_text(json.dumps({"reservations": [ledger], "volumes": volumes}))
 
     def create_plain(self, host):

@@ -39,7 +39,8 @@ def fill(host, folder):
     image_of(file.parent)
     log(f"  {folder} on {host} is full")
     shell(f"fallocate -l 1T {file} || cat /dev/zero >> {file} || true")
-    return lambda: (log(f"  {folder} on {host} has space"), file.unlink(missing_ok=True))
+    # Without the sync, a power cut would bring the file back.
+    return lambda: (log(f"  {folder} on {host} has space"), shell(f"rm -f {file}; sync {file.parent}"))
 
 
 class Machines(Manual):
