@@ -214,6 +214,8 @@ class Operator:
         for target in sorted(working, key=lost.__ne__):
             words, losses = ["restore", role, lost, target, volume], [(volume, ROLLBACK)]
             if self.attempt(words, losses, program="holdfast-volume-backup", timeout=4 * TIMEOUT):
+                # The volume has the protection of its backup.
+                self.cluster.may_differ = True
                 return True
         return False
 

@@ -41,10 +41,10 @@ def bring_back(cluster, host, authorities):
             must(f"agent adopt {agent} --yes")
 
     def join_again():
+        cluster.power_on(host)
         if must("ca export") != authorities:
             path(host, "/etc/holdfast/agent/ca.pem").unlink(missing_ok=True)
             cluster.join(host, f"--agent {agent}")
-        cluster.power_on(host)
         cluster.systemctl("restart", host)
 
     return [adopt, join_again]
