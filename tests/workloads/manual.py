@@ -24,12 +24,15 @@ def blocks(section: str) -> list[str]:
 
 def enter(folder: str) -> None:
     os.chdir(folder)
+    hosts.shell("mkdir -p -m 1777 tmp")
     for name in [it for it in os.environ if it.startswith("HOLDFAST_")]:
         del os.environ[name]
     os.environ.update(
         PATH=f"/usr/local/bin:{os.environ['PATH']}",
         XDG_CONFIG_HOME=f"{folder}/config",
         XDG_CACHE_HOME=f"{folder}/cache",
+        # A script that is killed leaves its files there.
+        TMPDIR=f"{folder}/tmp",
     )
 
 
