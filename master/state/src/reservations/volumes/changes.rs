@@ -179,6 +179,8 @@ impl State {
             && self.copies_with(tag.uid, copy).into_iter().any(|(holder, it)| {
                 holder.checkpoint_id != agent.checkpoint_id
                     && holder.has_all_data(it)
+                    // A declared volume stays current after its instance has left it.
+                    && holder.history(it).replaced_at.is_none()
                     && !self.recorded_state(holder, it).is_given_up()
             })
     }
