@@ -89,11 +89,18 @@ async fn frameworks_get_inverse_offers() {
     let cluster = Cluster::start(1, 1, &["--allocation-interval=20ms"]).await;
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "web1", "cpus:4;mem:512").await;
+    // The schedule comes first. An allocation cycle can see a new schedule before the leader has
+    // handled its change, which then rescinds that cycle's inverse offers and voids their answers.
+    let machines = json!([{"hostname": "web1"}]);
+    let schedule = json!({"windows": [window(&machines)]});
+    let update = json!({"type": "UPDATE_MAINTENANCE_SCHEDULE",
+        "update_maintenance_schedule": {"schedule": schedule}});
+    assert_eq!(call(&leader, "", &update).await.status, 200);
     let mut stream = EventStream::open(&leader, &subscribe(&json!({"name": "web"}))).await;
     let id = stream.subscribed().await;
     let stream_id = stream.stream_id.clone().unwrap();
     let offer = next(&mut stream, "OFFERS").await["offers"]["offers"][0].clone();
-    assert_eq!(offer["unavailability"], Value::Null);
+    assert_eq!(offer["unavailability"]["start"]["nanoseconds"], 1000);
     let scalar = |name: &str, value: f64| {
         let scalar = json!({"value": value});
         json!({"name": name, "type": "SCALAR", "scalar": scalar})
@@ -106,11 +113,6 @@ async fn frameworks_get_inverse_offers() {
         "operations": [launch], "filters": {"refuse_seconds": 0.0}}});
     assert_eq!(scheduler_call(&leader, &id, &stream_id, accept).await.status, 202);
 
-    let machines = json!([{"hostname": "web1"}]);
-    let schedule = json!({"windows": [window(&machines)]});
-    let update = json!({"type": "UPDATE_MAINTENANCE_SCHEDULE",
-        "update_maintenance_schedule": {"schedule": schedule}});
-    assert_eq!(call(&leader, "", &update).await.status, 200);
     let reply = next(&mut stream, "INVERSE_OFFERS").await;
     let inverse = &reply["inverse_offers"]["inverse_offers"][0];
     assert_eq!(inverse["agent_id"], offer["agent_id"], "{reply}");
