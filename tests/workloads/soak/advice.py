@@ -12,6 +12,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from cluster import agent_states
 from commands import TIMEOUT, ask, execute, log
 from data import BORROWED, KEEPER, PLAIN, owner_of
 from hosts import Failed, absence, require
@@ -99,6 +100,10 @@ class Operator:
         is_elsewhere = any(self.has_newest(it, volume) for it in others)
         return is_elsewhere or not self.has_newest(agent, volume) or owner_of(volume) in self.data.harmed
 
+    def awaits_later_agent(self):
+        """The runbook's first step: the masters cannot wait for an agent that joined after the backup."""
+        return bool(set(self.cluster.agents) - set(agent_states()))
+
     def take(self, step):
         """Runs a step's command, unless the test knows of better data than the step would keep."""
         action, losses = step["action"], []
@@ -106,6 +111,8 @@ class Operator:
         owner = action.get("instance") or owner_of(volume)
         loss = WIPE if step["loses"] == "everything" else ROLLBACK
         if kind == "mark_gone" and agent not in self.cluster.dead or action.get("force") and not owner:
+            return False
+        if kind == "finish_restore" and self.awaits_later_agent():
             return False
         if kind == "reconcile":
             self.cluster.exempt_from_budget()
@@ -172,6 +179,8 @@ class Operator:
             return self.attempt("heal --resume")
         if finding["kind"] == "restart_pending" or "restart" in text and finding["kind"] == "damaged_file":
             return self.restart_one(finding["what"])
+        if "the next run checks again" in text and "healer" not in self.cluster.timers.running:
+            self.cluster.timers.start("healer")
         if "drill" in finding["what"]:
             self.cluster.timers.start("drill", "--rounds=1")
         return False
