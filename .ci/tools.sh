@@ -143,3 +143,20 @@ install_tools() {
   # A third-party client that cannot run then fails instead of being skipped.
   export REQUIRE_ALL_TESTS=1
 }
+
+# Builds etcd from its Go modules, and puts it on the PATH. Debian 12 and conda-forge have only 3.4.
+# shellcheck disable=SC2154 # lib.sh sets $scratch.
+install_current_etcd() {
+  local version=v3.7.5
+  local home=$tools/etcd-$version modules=(go.etcd.io/etcd/{server,etcdctl,etcdutl}/v3)
+  if [ ! -x "$home/etcd" ]; then
+    require_programs go
+    announce "from the Go module proxy into $home: etcd"
+    # `go install MODULE@VERSION` refuses modules that have replace directives.
+    go -C "$scratch" mod init tools
+    go -C "$scratch" get "${modules[@]/%/@$version}"
+    CGO_ENABLED=0 GOBIN=$home go -C "$scratch" install "${modules[@]}"
+    mv "$home/server" "$home/etcd"
+  fi
+  export PATH=$home:$PATH
+}

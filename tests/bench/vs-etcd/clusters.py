@@ -4,21 +4,25 @@ import http.client
 import json
 import os
 import random
+import re
 import select
 import signal
 import socket
 import subprocess
 import time
-from contextlib import closing
+from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from load import TIMEOUT, BenchError, etcd_outage_ms, etcd_puts, output, wrk
+from outage import holdfast_outage_ms
 
 
-def request(port, path, body=None):
+def request(port, path, body=None, tls=None):
     """Returns the headers and the body of a response that is not an error."""
-    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)) as connection:
+    kind = partial(http.client.HTTPSConnection, context=tls) if tls else http.client.HTTPConnection
+    with closing(kind("127.0.0.1", port, timeout=TIMEOUT)) as connection:
         method = "GET" if body is None else "POST"
         connection.request(method, path, body, {"Content-Type": "application/json"})
         response = connection.getresponse()
@@ -28,20 +32,30 @@ def request(port, path, body=None):
     return response.headers, text
 
 
-def wait_for(port, path):
+def wait_for(port, path, tls=None):
     """Polls until the request succeeds."""
     deadline = time.monotonic() + TIMEOUT
     while True:
         try:
-            return request(port, path)
+            return request(port, path, tls=tls)
         except (OSError, BenchError) as error:
             if time.monotonic() > deadline:
                 raise BenchError(f"port {port} is not ready after {TIMEOUT} s: {error}") from error
         time.sleep(0.01)
 
 
+def freeze(pid: int) -> None:
+    """Returns once all threads have stopped, so that the process commits no later call."""
+    os.kill(pid, signal.SIGSTOP)
+    threads = list(Path(f"/proc/{pid}/task").glob("*/stat"))
+    while any(it.read_text().rpartition(") ")[2][0] not in "TD" for it in threads if it.exists()):
+        time.sleep(0.001)
+
+
 class Cluster:
     """Three members, numbered from 0, on consecutive ports."""
+
+    tls = None
 
     def __init__(self, folder, port):
         self.folder, self.ports, self.children = folder, [port, port + 1, port + 2], {}
@@ -53,11 +67,19 @@ class Cluster:
     def pid(self, member):
         return self.children[member].pid
 
-    def kill(self, member):
-        """Kills a member, which need not be a child process, and waits for its exit."""
+    @contextmanager
+    def exiting(self, member):
+        """Waits afterwards for the exit of a member, which need not be a child process."""
         with os.fdopen(os.pidfd_open(self.pid(member))) as process:
-            os.kill(self.pid(member), signal.SIGKILL)
+            yield
             select.select([process], [], [])
+
+    def kill(self, member):
+        with self.exiting(member):
+            os.kill(self.pid(member), signal.SIGKILL)
+
+    def load(self, member, clients, seconds):
+        return self.loader(member)(clients, seconds)
 
     def restart_ms(self, member):
         self.kill(member)
@@ -66,9 +88,26 @@ class Cluster:
         wait_for(self.ports[member], self.ready_path)
         return (time.monotonic() - begin) * 1000
 
+    def failover_ms(self, leader, method):
+        """Kills or freezes the leader, and brings it back once another member has taken a write."""
+        pid, survivors = self.pid(leader), self.ports[:leader] + self.ports[leader + 1 :]
+        if method == "kill":
+            with self.exiting(leader):
+                outage = self.outage_ms(survivors, lambda: os.kill(pid, signal.SIGKILL))
+            self.spawn(leader)
+        else:
+            # The timeout runs from the last heartbeat, so its phase must be random.
+            time.sleep(random.uniform(0.2, 0.6))
+            try:
+                outage = self.outage_ms(survivors, lambda: freeze(pid))
+            finally:
+                os.kill(pid, signal.SIGCONT)
+        self.wait_until_ready()
+        return outage
+
     def wait_until_ready(self):
         for port in self.ports:
-            wait_for(port, self.ready_path)
+            wait_for(port, self.ready_path, self.tls)
 
     def cpu_seconds(self):
         """The user and system time of all members."""
@@ -126,12 +165,16 @@ class Holdfast(Cluster):
         arguments = {"agent_id": {"value": self.agent}, "resources": [resource]}
         return json.dumps({"type": name.upper(), name: arguments}, separators=(",", ":"))
 
-    def load(self, member, clients, seconds):
+    def loader(self, member):
         bodies = [self.call(name, 0.001) for name in ("reserve_resources", "unreserve_resources")]
-        return wrk(f"http://127.0.0.1:{self.ports[member]}/api/v1", bodies, clients, seconds)
+        return partial(wrk, f"http://127.0.0.1:{self.ports[member]}/api/v1", bodies)
 
-    def failover_ms(self, method):
-        return self.bench("failover", "--by", method, "--rounds", 1)["median_ms"]
+    def outage_ms(self, ports, remove_leader):
+        return holdfast_outage_ms(ports, self.call("reserve_resources", 0.001), remove_leader)
+
+    def snapshot_index(self, member):
+        metrics = request(self.ports[member], "/metrics")[1]
+        return int(re.search(r"^master_raft_snapshot_index (\d+)", metrics, re.MULTILINE)[1])
 
     def close(self):
         super().close()
@@ -140,7 +183,11 @@ class Holdfast(Cluster):
 
 
 class Etcd(Cluster):
-    name, ready_path = "etcd", "/health"
+    ready_path = "/health"
+
+    def __init__(self, folder, port, program, name):
+        super().__init__(folder, port)
+        self.program, self.name = program, name
 
     def start(self):
         # Fails if a port is taken, so that the load never goes to another server.
@@ -155,7 +202,7 @@ class Etcd(Cluster):
         client = f"http://127.0.0.1:{self.ports[member]}"
         peers = [f"http://127.0.0.1:{port + 3}" for port in self.ports]
         return [
-            "etcd",
+            self.program,
             f"--name=m{member}",
             f"--data-dir={self.folder}/m{member}",
             f"--listen-client-urls={client}",
@@ -171,29 +218,13 @@ class Etcd(Cluster):
     def leader(self):
         self.wait_until_ready()
         for member, port in enumerate(self.ports):
-            status = json.loads(request(port, "/v3/maintenance/status", "{}")[1])
-            if status.get("leader") == status["header"]["member_id"]:
+            # Unlike the status, the metrics need no user.
+            if "\netcd_server_is_leader 1" in request(port, "/metrics", tls=self.tls)[1]:
                 return member
         raise BenchError("etcd has no leader")
 
-    def load(self, member, clients, seconds):
-        return etcd_puts(self.ports[member], clients, seconds)
+    def loader(self, member):
+        return partial(etcd_puts, self.ports[member])
 
-    def failover_ms(self, method):
-        leader = self.leader()
-        pid, survivors = self.pid(leader), self.ports[:leader] + self.ports[leader + 1 :]
-        if method == "kill":
-            outage = etcd_outage_ms(survivors, lambda: self.kill(leader))
-            self.spawn(leader)
-        else:
-
-            def freeze():
-                os.kill(pid, signal.SIGSTOP)
-                os.waitpid(pid, os.WUNTRACED)
-
-            # A random phase of the heartbeat, as in `holdfast bench failover`.
-            time.sleep(random.uniform(0.2, 0.6))
-            outage = etcd_outage_ms(survivors, freeze)
-            os.kill(pid, signal.SIGCONT)
-        self.wait_until_ready()
-        return outage
+    def outage_ms(self, ports, remove_leader):
+        return etcd_outage_ms(ports, remove_leader)

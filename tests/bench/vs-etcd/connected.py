@@ -9,7 +9,6 @@ import re
 import selectors
 import socket
 import ssl
-import statistics
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -73,8 +72,7 @@ class Clients:
                             failed += 1
                         sent_at[key.fd], received[key.fd] = time.monotonic(), b""
                         link.sendall(next(self.requests))
-        median_ms = statistics.median(delays or [0]) * 1000
-        return Load(len(delays), failed, time.monotonic() - begin, median_ms)
+        return Load.of(delays, failed, time.monotonic() - begin, len(self.sockets))
 
     def close(self) -> None:
         for link in self.sockets.values():

@@ -7,7 +7,7 @@ import json
 import random
 import select
 import socket
-import statistics
+import ssl
 import struct
 import subprocess
 import time
@@ -30,9 +30,6 @@ PUT_HEADERS = {
     b"content-type": b"application/grpc",
     b"te": b"trailers",
 }
-# HPACK: the first request adds its headers to the dynamic table, and later ones refer to them.
-LITERAL_HEADERS = b"".join(b"\x40%c%b%c%b" % (len(k), k, len(v), v) for k, v in PUT_HEADERS.items())
-INDEXED_HEADERS = bytes(0x80 | (62 + n) for n in reversed(range(len(PUT_HEADERS))))
 # A protobuf PutRequest with a key of 8 bytes and a value of 256.
 PUT_REQUEST = b"\x0a\x08%08d\x12\x80\x02" + b"v" * 256
 
@@ -49,6 +46,27 @@ class Load:
     failed: int
     seconds: float
     median_ms: float
+    p99_ms: float
+    p999_ms: float
+
+    @property
+    def rate(self) -> float:
+        return self.calls / self.seconds
+
+    @classmethod
+    def of(cls, delays: list[float], failed: int, seconds: float, clients: int) -> "Load":
+        """Counts latencies as wrk does, so that the tails of all load generators are comparable.
+
+        A client that waits for a slow call sends no others, which would hide a stall (coordinated
+        omission). Each call that it would have sent at its usual rate adds a sample.
+        """
+        samples = list(delays)
+        usual = seconds * clients / max(len(delays), 1)
+        for delay in delays:
+            samples += [delay - missed * usual for missed in range(1, int(delay / usual))]
+        samples = sorted(samples) or [0.0]
+        quantiles = (samples[int(len(samples) * it)] * 1000 for it in (0.5, 0.99, 0.999))
+        return cls(len(delays), failed, seconds, *quantiles)
 
 
 def output(*command, environment=None):
@@ -73,9 +91,15 @@ def frame(kind, flags, stream, payload=b""):
 class EtcdConnection:
     """Sends concurrent puts. They are too few and too small to exhaust etcd's receive window."""
 
-    def __init__(self, port):
+    def __init__(self, port, tls: ssl.SSLContext | None = None, token: str = ""):
         self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket)
+        # HPACK: the first request adds its headers to the dynamic table, and later ones refer to them.
+        headers = PUT_HEADERS | ({b"token": token.encode()} if token else {})
+        self.literal = b"".join(b"\x40%c%b%c%b" % (len(k), k, len(v), v) for k, v in headers.items())
+        self.indexed = bytes(0x80 | (62 + n) for n in reversed(range(len(headers))))
         self.fileno, self.close = self.socket.fileno, self.socket.close
         self.stream, self.started, self.unread, self.failed = 1, {}, b"", 0
         self.unsent = [
@@ -88,7 +112,7 @@ class EtcdConnection:
         """Sends this many puts, and any acknowledgements that are due."""
         for _ in range(count):
             request = PUT_REQUEST % random.randrange(KEYS)
-            headers = LITERAL_HEADERS if self.stream == 1 else INDEXED_HEADERS
+            headers = self.literal if self.stream == 1 else self.indexed
             self.unsent += [
                 frame(HEADERS, END_HEADERS, self.stream, headers),
                 frame(DATA, END_STREAM, self.stream, struct.pack(">xI", len(request)) + request),
@@ -124,12 +148,13 @@ class EtcdConnection:
         return latencies
 
 
-def etcd_puts(port, clients, seconds):
+def etcd_puts(port, clients, seconds, tls: ssl.SSLContext | None = None, token: str = ""):
     """Keeps one put in flight for each client."""
     streams, latencies = min(clients, CLIENTS_PER_CONNECTION), []
     with ExitStack() as stack:
         connections = [
-            stack.enter_context(closing(EtcdConnection(port))) for _ in range(clients // streams)
+            stack.enter_context(closing(EtcdConnection(port, tls, token)))
+            for _ in range(clients // streams)
         ]
         begin, ready = time.monotonic(), connections
         while (elapsed := time.monotonic() - begin) < seconds:
@@ -139,7 +164,7 @@ def etcd_puts(port, clients, seconds):
             for connection in ready:
                 latencies += connection.receive()
     failed = sum(connection.failed for connection in connections)
-    return Load(len(latencies), failed, elapsed, statistics.median(latencies or [0]) * 1000)
+    return Load.of(latencies, failed, elapsed, clients)
 
 
 def etcd_outage_ms(ports, remove_leader):

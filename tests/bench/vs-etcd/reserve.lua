@@ -16,8 +16,10 @@ end
 -- Prints the fields of `Load` in load.py. wrk measures in microseconds.
 function done(summary, latency)
   local errors = summary.errors
-  print(string.format('{"calls": %d, "failed": %d, "seconds": %f, "median_ms": %f}',
+  print(string.format('{"calls": %d, "failed": %d, "seconds": %f, "median_ms": %f, ' ..
+    '"p99_ms": %f, "p999_ms": %f}',
     summary.requests - errors.status,
     errors.status + errors.connect + errors.read + errors.write + errors.timeout,
-    summary.duration / 1e6, latency:percentile(50) / 1e3))
+    summary.duration / 1e6, latency:percentile(50) / 1e3,
+    latency:percentile(99) / 1e3, latency:percentile(99.9) / 1e3))
 end
