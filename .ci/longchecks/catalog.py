@@ -183,6 +183,7 @@ CHECKS = [
     Check("power-loss", 'tests/porcupine/run "$holdfast" 20', ALONE, needs=(LOOP, XFS)),
     Check("degraded", 'tests/porcupine/run "$holdfast" degraded', ALONE),
     Check("disk-full", 'tests/porcupine/run "$holdfast" disk-full --rounds 20', ALONE),
+    Check("failovers", 'tests/porcupine/run "$holdfast" failovers --rounds 2', ALONE),
     Check("storm", 'drill storm run storm --minutes 1.5 --report "$scratch/storm.html"', ALONE),
     Check("clients", "HOLDFAST_BIN=$holdfast within 15 tests/clients/run.sh", ALONE),
     Check("zk-clients", 'within 10 tests/clients/zk/run.sh "$holdfast" 3', ALONE, WITH_DOCS),
