@@ -206,12 +206,9 @@ impl State {
             None => self.execute(now, command),
         };
         // The index shares the agents, so the next write after a refresh copies one. Operations
-        // come in large batches, for which one refresh at the end is enough, except that each of a
-        // team's operations reads the sums.
+        // come in large batches, for which one refresh at the end is enough.
         if !matches!(command.kind, CommandKind::Operate { .. }) {
             self.refresh_index();
-        } else if self.has_team_quota(command.principal.as_ref()) {
-            self.refresh_sums();
         }
         outcome
     }
@@ -288,7 +285,8 @@ impl State {
             }
             CommandKind::Operate { agent_id, operation_id, operation } => {
                 let principal = command.principal.as_ref();
-                self.operate(now, principal, agent_id, operation_id, operation)
+                self.check_team_quota_in_batch(principal, operation)?;
+                self.order(now, principal, agent_id, operation_id, operation)
             }
             CommandKind::Safeguard { agent_id, volumes, action } => {
                 self.safeguard(now, command.principal.as_ref(), agent_id, volumes, *action)

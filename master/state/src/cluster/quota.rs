@@ -120,6 +120,24 @@ impl State {
         Ok(())
     }
 
+    /// Gives the answer of `check_team_quota` for a command that is one operation, mostly without a
+    /// refresh. Every such command must come here, because it is the only kind that leaves the sums
+    /// outdated.
+    pub(crate) fn check_team_quota_in_batch(
+        &mut self,
+        principal: Option<&Principal>,
+        operation: &Operation,
+    ) -> Result<(), Rejection> {
+        if self.cluster.sums.add_and_fits(operation) || !self.has_team_quota(principal) {
+            // Masters refresh at different times, so a wrong shortcut would make them diverge.
+            debug_assert_eq!(self.check_team_quota(principal, [operation]), Ok(()));
+            return Ok(());
+        }
+        self.refresh_sums();
+        self.cluster.sums.add_and_fits(operation);
+        self.check_team_quota(principal, [operation])
+    }
+
     /// `taken` also has the growth of the request's earlier roles.
     fn growth_refusal(
         &self,

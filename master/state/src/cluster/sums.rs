@@ -3,6 +3,9 @@
 //!
 //! Like the index of sites, they keep the version of the agents that they reflect, and catch up by
 //! comparing that with the current one. No command has to maintain them.
+//!
+//! After a refresh, the next write copies the agent that the sums share. A run of reservations
+//! therefore refreshes them only when a team comes near a limit.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,6 +14,7 @@ use std::sync::Arc;
 use resources::cluster::quota::Quota;
 use resources::containers::persistent::{PersistentMap, Shared};
 use resources::containers::trie::Trie;
+use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::quantity::Quantities;
 use resources::resource::value::Scalar;
@@ -34,7 +38,11 @@ fn saturated(milli: i128) -> Scalar {
 
 impl Amounts {
     pub(crate) fn get(&self, name: &str) -> Scalar {
-        saturated(self.0.get(name).copied().unwrap_or_default())
+        saturated(self.exact(name))
+    }
+
+    fn exact(&self, name: &str) -> i128 {
+        self.0.get(name).copied().unwrap_or_default()
     }
 
     fn add(&mut self, name: &str, milli: i128) {
@@ -73,7 +81,38 @@ pub(crate) struct Sums {
 
 /// The sums as of the last refresh. A cluster without quota keeps none.
 #[derive(Clone, Default)]
-pub(crate) struct KeptSums(Option<Arc<Sums>>);
+pub(crate) struct KeptSums {
+    last: Option<Arc<Sums>>,
+    /// All amounts that were reserved or unreserved since. No sum can have changed by more. It is
+    /// `None` after any other operation.
+    drift: Option<Amounts>,
+}
+
+impl KeptSums {
+    /// Records an operation that is about to be applied. Returns `true` only if it would pass the
+    /// quota of a team, however the operations since the last refresh have changed the sums.
+    pub(crate) fn add_and_fits(&mut self, operation: &Operation) -> bool {
+        let (resources, source): (&[Resource], &[Resource]) = match operation {
+            Operation::Reserve { resources, source } => (resources, source),
+            Operation::Unreserve { resources } => (resources, &[]),
+            Operation::Create { .. }
+            | Operation::Destroy { .. }
+            | Operation::Grow { .. }
+            | Operation::Shrink { .. }
+            | Operation::Launch(_) => {
+                self.drift = None;
+                return false;
+            }
+        };
+        let (Some(sums), Some(drift)) = (&self.last, &mut self.drift) else { return false };
+        let mut all = resources.iter().chain(source);
+        for resource in all.clone() {
+            let milli = resource.value.as_scalar().map_or(0, Scalar::milli);
+            drift.add(&resource.name, i128::from(milli).abs());
+        }
+        all.all(|it| sums.has_room(it, drift.exact(&it.name)))
+    }
+}
 
 /// Equal states may have been summed at different times.
 impl PartialEq for KeptSums {
@@ -157,8 +196,20 @@ impl Sums {
 
     /// Returns the unmet guarantees of all roles but this one.
     pub(crate) fn owed_to_others(&self, role: &Role, name: &str) -> Scalar {
-        let all = self.owed.0.get(name).copied().unwrap_or_default();
-        saturated(all - i128::from(self.unmet(role, name).milli()))
+        saturated(self.owed.exact(name) - i128::from(self.unmet(role, name).milli()))
+    }
+
+    /// Returns whether no limit or guarantee is in the way if this much of a resource changes hands.
+    fn has_room(&self, resource: &Resource, milli: i128) -> bool {
+        let name = resource.name.as_str();
+        let is_within_limit = |role: Role| {
+            let limit = self.quotas.get(&role).and_then(|it| it.limits.0.get(name));
+            let consumed = self.consumed(&role).map_or(0, |it| it.exact(name));
+            limit.is_none_or(|limit| consumed + milli <= limit.milli().into())
+        };
+        // The amount can both lower what is unclaimed and raise what is owed.
+        self.owed.exact(name) + 2 * milli <= self.unclaimed.exact(name)
+            && resource.reservations.iter().all(|it| is_within_limit(top_level(&it.role)))
     }
 
     fn refresh(&mut self, state: &State) {
@@ -212,14 +263,15 @@ impl Sums {
 impl State {
     /// Returns the exact sums. It scans the cluster only while that has no quota at all.
     pub(crate) fn current_sums(&self) -> Sums {
-        let mut sums = self.cluster.sums.0.as_deref().cloned().unwrap_or_default();
+        let mut sums = self.cluster.sums.last.as_deref().cloned().unwrap_or_default();
         sums.refresh(self);
         sums
     }
 
     /// Brings the sums up to date, so that lookups have nothing to catch up with.
     pub(crate) fn refresh_sums(&mut self) {
-        self.cluster.sums.0 =
-            (!self.cluster.quotas.is_empty()).then(|| Arc::new(self.current_sums()));
+        let last = (!self.cluster.quotas.is_empty()).then(|| Arc::new(self.current_sums()));
+        let drift = last.is_some().then(Amounts::default);
+        self.cluster.sums = KeptSums { last, drift };
     }
 }

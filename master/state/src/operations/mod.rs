@@ -125,6 +125,18 @@ impl State {
         operation: &Operation,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         self.check_team_quota(principal, [operation])?;
+        self.order(now, principal, agent_id, operation_id, operation)
+    }
+
+    /// Like `operate`, for an operation that has passed the check of quota.
+    pub(super) fn order(
+        &mut self,
+        now: Moment,
+        principal: Option<&Principal>,
+        agent_id: &AgentId,
+        operation_id: &OperationId,
+        operation: &Operation,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
         let older = self.copies_orphaned_by(agent_id, operation);
         let is_taken = self.operations.records.get(operation_id).is_some();
         let agent = self

@@ -1,20 +1,27 @@
-//! Compares the sums that quota reads with a full count.
+//! Compares the sums that quota reads with a full count, and the check that skips their refresh with
+//! the exact one.
 
 use std::sync::Arc;
 
-use master_state::command::level;
-use master_state::{CommandKind, State, testing};
+use agent_protocol::account::Rights;
+use master_state::command::rejection::Rejection;
+use master_state::command::{Command, Response, level};
+use master_state::operations::dry_run::{OperationRequest, RequestKind};
+use master_state::values::{PrincipalAction, PrincipalUpdate};
+use master_state::{CommandKind, LEVEL, Moment, Rule, State, testing};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use resources::cluster::quota::Quota;
 use resources::format::parse::resources_text;
-use resources::resource::Resource;
-use resources::resource::quantity::Quantities;
+use resources::operation::Operation;
+use resources::resource::quantity::{Limits, Quantities};
 use resources::resource::value::{Scalar, Value};
-use resources::types::id::{AgentId, FrameworkId};
+use resources::resource::{Reservation, ReservationKind, Resource};
+use resources::types::id::{AgentId, FrameworkId, LogIndex, Principal};
 use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
-use crate::rig::{Log, registration};
+use crate::rig::{Log, agent_id, command, operate, registration};
 
 const ROLES: [&str; 4] = ["*", "ads", "ads/eu", "web"];
 
@@ -72,7 +79,69 @@ fn change(log: &mut Log, (kind, number, role, cpus): (u8, usize, usize, i64)) {
     }
 }
 
+fn cpus(amount: i64) -> Resource {
+    let list = resources_text(&format!("cpus:{amount}"), &Role::parse("*").unwrap()).unwrap();
+    list.iter().next().unwrap().clone()
+}
+
+/// Returns a cluster of 60 CPUs, with a team that has a limit and another role that has a guarantee.
+fn cluster_with_team(team: &Principal, limit: i64, guarantee: i64) -> Log {
+    let mut log = Log::new(vec![cpus(60)]);
+    log.apply(CommandKind::RaiseLevel { level: LEVEL });
+    let role = |name| Role::parse(name).unwrap();
+    let create = PrincipalAction::Create(Rights::Team(role("ads")), "0".repeat(64));
+    let rule = Rule::Principal(Box::new(PrincipalUpdate::new(team.clone(), create)));
+    log.apply(CommandKind::SetRule(Box::new(rule)));
+    assert!(log.state.accounts().is_team(Some(team)));
+    let limits = Limits([("cpus".to_owned(), Scalar::from_milli(limit * 1_000))].into());
+    let guarantees = Quantities::parse(&format!("cpus:{guarantee}")).unwrap();
+    let quotas = testing::quotas_mut(&mut log.state);
+    quotas.insert_mut(role("ads"), Arc::new(Quota { limits, ..Quota::default() }));
+    quotas.insert_mut(role("web"), Arc::new(Quota { guarantees, ..Quota::default() }));
+    testing::refresh_sums(&mut log.state);
+    log
+}
+
 proptest! {
+    #[test]
+    fn a_batch_of_reservations_gets_the_exact_answers_of_quota(
+        (limit, guarantee) in (1..70_i64, 1..50_i64),
+        steps in vec((0..3_u8, 0..3_usize, 1..9_i64), 1..60),
+    ) {
+        let team = Principal::new("alice");
+        let mut log = cluster_with_team(&team, limit, guarantee);
+        for (number, (verb, caller, amount)) in steps.into_iter().enumerate() {
+            // An operator may exceed quota, and changes the sums too.
+            let (principal, role) = [(Some(&team), "ads"), (None, "ads"), (None, "web")][caller];
+            let resources = vec![cpus(amount).push_reservation(Reservation {
+                kind: ReservationKind::Dynamic,
+                role: Role::parse(role).unwrap(),
+                principal: principal.cloned(),
+                labels: Default::default(),
+            })];
+            let operation = match verb {
+                0 => Operation::Unreserve { resources },
+                _ => Operation::Reserve { resources, source: Vec::new() },
+            };
+            let exact = log.state.check(&OperationRequest {
+                principal,
+                if_versions: Default::default(),
+                operations: vec![(&agent_id(), &operation)],
+                kind: RequestKind::Single,
+            });
+            let kind = operate(agent_id(), &format!("o{number}"), operation);
+            let at = Timestamp::from_nanos(log.index);
+            let now = Moment { index: LogIndex(log.index + 1), clock: at, wall: at };
+            let (response, _) =
+                log.state.apply(now, &Command { principal: principal.cloned(), ..command(kind) });
+            prop_assert_eq!(
+                matches!(response, Response::Rejected(Rejection::Team { .. })),
+                matches!(exact, Err(Rejection::Team { .. }))
+            );
+            prop_assert_eq!(matches!(response, Response::Accepted { .. }), exact.is_ok());
+        }
+    }
+
     #[test]
     fn sums_equal_a_full_count(
         steps in vec((0..19_u8, 0..6_usize, 0..4_usize, 1..9_i64), 1..60),
