@@ -235,6 +235,10 @@ pub trait Executor: Send + Sync + 'static {
     fn spawn_writer(&self, name: &str, writer: BoxFuture<'static, ()>) -> io::Result<()>;
     /// Runs a job that may take long, and waits for it.
     fn blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
+    /// Blocks a job of `blocking` for a time, and returns that time. Simulated work never pauses.
+    fn pause(&self, _time: Duration) -> Duration {
+        Duration::ZERO
+    }
     /// Returns the CPU time that the process has used. Simulated work takes none.
     fn cpu_time(&self) -> Duration {
         Duration::ZERO

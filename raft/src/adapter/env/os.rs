@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+use std::time::Duration;
 
 use tls::Stream;
 use tokio::net::{TcpListener, TcpStream};
@@ -144,7 +145,11 @@ impl File for LockedFile {
 pub struct OsThreads;
 
 impl Executor for OsThreads {
-    fn cpu_time(&self) -> std::time::Duration {
+    fn pause(&self, time: Duration) -> Duration {
+        std::thread::sleep(time);
+        time
+    }
+    fn cpu_time(&self) -> Duration {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
         time.try_into().unwrap_or_default()
     }

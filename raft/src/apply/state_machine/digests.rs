@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::RaftLogReader;
 use parking_lot::Mutex;
@@ -130,14 +131,21 @@ impl<M: Machine> StateMachine<M> {
         self.blocking(move || Some(job(position, &snapshot))).await
     }
 
-    /// Computes the digests of a captured state in a blocking thread.
-    pub(crate) async fn digests(&self, captured: CapturedState<M>) -> io::Result<Option<Digests>> {
-        let CapturedState { position, snapshot, sections } = captured;
+    /// Computes the digests of a captured state in a blocking thread. Also returns how long that
+    /// has paused.
+    pub(crate) async fn digests(
+        &self,
+        CapturedState { position, snapshot, sections }: CapturedState<M>,
+    ) -> io::Result<Option<(Digests, Duration)>> {
         let Some(log_id) = position.last else { return Ok(None) };
-        let state = self
-            .blocking(move || state_digest(M::sections(&snapshot), &mut sections.hashes.lock()))
-            .await?;
-        Ok(Some(Digests { log_id, chain: position.digest, state }))
+        let shared = self.shared.clone();
+        self.blocking(move || {
+            let pacer = shared.pacer();
+            let state =
+                state_digest(pacer.pace(M::sections(&snapshot)), &mut sections.hashes.lock());
+            Some((Digests { log_id, chain: position.digest, state }, pacer.paused()))
+        })
+        .await
     }
 
     /// Modifies the machine outside the log, for fault injection.

@@ -1,11 +1,13 @@
 //! openraft's state machine. It applies committed batches to the `Machine` under one lock, extends
 //! the digest chain, sends outcomes to the leader's sink, and builds and installs snapshots.
-//! `digests.rs` adds the support for divergence detection and repair.
+//! `digests.rs` adds the support for divergence detection and repair, and `pacing.rs` slows
+//! snapshots and digests down under load.
 //!
 //! An entry can hold the lock for any time. Code on the consensus thread therefore never takes it,
 //! but reads the published position or sends a job to the `apply` thread.
 
 mod digests;
+mod pacing;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use resources::types::id::LogIndex;
 
 use self::digests::{CapturedState, SectionCache};
+use self::pacing::Pacer;
 use crate::adapter::env::deferring::is_abandoned;
 use crate::adapter::env::{Disk, Environment, Executor, FatalHook};
 use crate::adapter::types::{
@@ -201,6 +204,10 @@ impl<M: Machine> Drop for PanicGuard<'_, M> {
 
 /// The work of the `apply` thread.
 impl<M: Machine> Shared<M> {
+    fn pacer(&self) -> Pacer<impl Fn() -> LogIndex> {
+        Pacer::new(self.executor.clone(), || self.summary.lock().index)
+    }
+
     fn apply(&self, (entry, responder): EntryResponder<Types<M>>) -> Result<(), FatalError> {
         let index = entry.log_id.index;
         let _guard = PanicGuard { index, shared: self };
@@ -436,9 +443,11 @@ impl<M: Machine> StateMachine<M> {
         // The log is purged after a snapshot, so the audit log must be durable first.
         self.shared.audit_log.sync().await;
         self.wait_until_written().await?;
-        let snapshots = self.shared.snapshots.clone();
+        let shared = self.shared.clone();
         let build = move || {
-            snapshots.advance(position, M::sections(&snapshot), &mut sections.stored.lock())
+            let pacer = shared.pacer();
+            let paced = pacer.pace(M::sections(&snapshot));
+            shared.snapshots.advance(position, paced, &mut sections.stored.lock())
         };
         self.blocking(build).await
     }

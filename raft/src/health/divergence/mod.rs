@@ -90,8 +90,8 @@ impl<M: Machine> ReplicaDigests<M> {
             Capture::Unavailable => return None,
         };
         let began = Instant::now();
-        let digests = self.state.digests(captured).await.ok()??;
-        *self.last_duration.lock() = began.elapsed();
+        let (digests, paused) = self.state.digests(captured).await.ok()??;
+        *self.last_duration.lock() = began.elapsed().saturating_sub(paused);
         *self.last_reported.lock() = Some(digests.clone());
         Some(digests)
     }
