@@ -199,7 +199,7 @@ impl Sums {
         saturated(self.owed.exact(name) - i128::from(self.unmet(role, name).milli()))
     }
 
-    /// Returns whether no limit or guarantee is in the way if this much of a resource changes hands.
+    /// Returns whether no limit or guarantee is in the way of this much of a resource.
     fn has_room(&self, resource: &Resource, milli: i128) -> bool {
         let name = resource.name.as_str();
         let is_within_limit = |role: Role| {

@@ -1,5 +1,5 @@
-//! Compares the sums that quota reads with a full count, and the check that skips their refresh with
-//! the exact one.
+//! Compares the sums that quota reads with a full count, and the check that skips their refresh
+//! with the exact one.
 
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ fn cpus(amount: i64) -> Resource {
     list.iter().next().unwrap().clone()
 }
 
-/// Returns a cluster of 60 CPUs, with a team that has a limit and another role that has a guarantee.
+/// Returns a cluster of 60 CPUs, in which a team has a limit and another role a guarantee.
 fn cluster_with_team(team: &Principal, limit: i64, guarantee: i64) -> Log {
     let mut log = Log::new(vec![cpus(60)]);
     log.apply(CommandKind::RaiseLevel { level: LEVEL });
