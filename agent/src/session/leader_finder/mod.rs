@@ -39,7 +39,7 @@ const PAUSE_UNANSWERED_MAX: Duration = Duration::from_secs(30);
 /// Bounds of the window over which first registrations are spread after timeouts.
 const STAGGER_MIN: Duration = Duration::from_millis(500);
 const STAGGER_MAX: Duration = Duration::from_secs(16);
-/// The reconnect delay from which later registrations are spread too: that of the 600th agent.
+/// The reconnect delay from which later registrations are spread too: that of the 400th agent.
 const STAGGERED_DELAY_MIN: Duration = Duration::from_millis(100);
 const PAUSE_REFUSED_MIN: Duration = Duration::from_millis(50);
 const PAUSE_REFUSED_MAX: Duration = Duration::from_secs(60);
