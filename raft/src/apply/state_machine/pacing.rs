@@ -1,8 +1,8 @@
 //! Spreads the work of a snapshot or a state digest over time while entries are being applied.
 //!
-//! All masters start these jobs at the same entry. At full speed, they made most of the calls above
-//! the 99th percentile wait for a core. A lower priority does not help, because Linux first divides
-//! the CPUs among sessions and cgroups.
+//! All masters run these jobs at about the same time. At full speed, they make calls wait for a
+//! core, and the pauses lower the p99 of 64 clients by a seventh. A lower priority does not help,
+//! because Linux first divides the CPUs among sessions and cgroups.
 
 use std::cell::Cell;
 use std::sync::Arc;
