@@ -30,7 +30,7 @@ const REPEAT_DELAY: Duration = Duration::from_secs(5);
 /// Limits those passes to 100 hints a second, and with `TIMEOUT` to 200 connections.
 const REPEAT_DELAY_PER_AGENT: Duration = Duration::from_millis(10);
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
-/// Gives half the rate at which agents return by themselves after a closed connection.
+/// Gives a quarter of the rate at which agents return by themselves after a closed connection.
 const BATCH_SIZE: usize = 100;
 const IN_FLIGHT_MAX: usize = 512;
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,9 +8,10 @@
 //! 2 s the pauses grow to 500 ms, because no election is imminent and many agents are polling. All
 //! pauses have jitter, so that agents do not return at the same moment.
 //!
-//! A long reconnect delay means a large cluster. Pauses then grow up to that delay, and double
-//! whenever a master accepts the call but does not answer. Otherwise an overloaded leader would
-//! spend all its time on calls that have already timed out.
+//! A long reconnect delay means a large cluster. An agent then waits that much longer for an
+//! answer. Its pauses grow up to that delay, and double whenever a master accepts the call but does
+//! not answer. Otherwise an overloaded leader would spend all its time on calls that have already
+//! timed out.
 //!
 //! An agent that has just started does not know the size of the cluster. It takes repeated timeouts
 //! as a sign that many others are starting, and then retries at a random time in a growing window.
@@ -39,8 +40,8 @@ const PAUSE_UNANSWERED_MAX: Duration = Duration::from_secs(30);
 /// Bounds of the window over which first registrations are spread after timeouts.
 const STAGGER_MIN: Duration = Duration::from_millis(500);
 const STAGGER_MAX: Duration = Duration::from_secs(16);
-/// The reconnect delay from which later registrations are spread too: that of the 400th agent.
-const STAGGERED_DELAY_MIN: Duration = Duration::from_millis(100);
+/// The reconnect delay from which a cluster counts as large: that of the 400th agent.
+const STAGGERED_DELAY_MIN: Duration = Duration::from_millis(50);
 const PAUSE_REFUSED_MIN: Duration = Duration::from_millis(50);
 const PAUSE_REFUSED_MAX: Duration = Duration::from_secs(60);
 /// Each registration costs the other cluster a log entry.
@@ -216,8 +217,13 @@ impl LeaderFinder {
     fn stagger_window(&self) -> Option<Duration> {
         let excess = self.timeout_count.checked_sub(self.master_count() / 2 + 1)?;
         // An election while a fleet starts sends its registered agents into the same congestion.
-        let is_staggered = self.is_first || self.reconnect_delay >= STAGGERED_DELAY_MIN;
+        let is_staggered = self.is_first || self.is_behind_many();
         is_staggered.then(|| backoff(STAGGER_MIN, excess, STAGGER_MAX))
+    }
+
+    /// Returns whether so many agents reconnect before this one that the leader may be busy.
+    fn is_behind_many(&self) -> bool {
+        self.reconnect_delay >= STAGGERED_DELAY_MIN
     }
 
     /// Returns the master to try now.
@@ -233,20 +239,21 @@ impl LeaderFinder {
     /// Returns the timeouts for the current attempt.
     pub(super) fn timeouts(&self) -> Timeouts {
         // Waiting costs a busy leader nothing, whereas a retry discards the work done so far.
+        // The reconnect delay estimates the leader's work on the agents ahead of this one.
+        let patience = RESPONSE_MAX.saturating_add(self.reconnect_delay);
         if let Some(window) = self.stagger_window() {
-            return Timeouts { connect: CONNECT_MAX + window / 2, response: RESPONSE_MAX + window };
+            let response = patience.saturating_add(window);
+            return Timeouts { connect: CONNECT_MAX + window / 2, response };
         }
         let rounds = self.failures / self.master_count();
-        // After a long reconnect delay, many agents are ahead of this one and the masters are busy.
         let scaled = |min: Duration, max| backoff(min.max(self.reconnect_delay), rounds, max);
         // Followers that have not noticed the failure still redirect to the lost leader.
         let is_new_leader =
             self.redirect_target.is_some() && self.redirect_target != self.last_master;
         let response_min = if is_new_leader { RESPONSE_REDIRECTED_MIN } else { RESPONSE_MIN };
-        Timeouts {
-            connect: scaled(CONNECT_MIN, CONNECT_MAX),
-            response: scaled(response_min, RESPONSE_MAX),
-        }
+        let response =
+            if self.is_behind_many() { patience } else { scaled(response_min, RESPONSE_MAX) };
+        Timeouts { connect: scaled(CONNECT_MIN, CONNECT_MAX), response }
     }
 
     /// Returns how long a registration may take. The reconnect delay estimates the leader's work on

@@ -218,7 +218,8 @@ fn large_cluster_backs_off_from_an_unresponsive_leader() {
 #[test]
 fn large_cluster_waits_longer_for_a_busy_master() {
     let finder = after_reconnect_delay(Duration::from_secs(3), Instant::now());
-    assert_eq!(finder.timeouts(), Timeouts { connect: CONNECT_MAX, response: RESPONSE_MAX });
+    let response = Duration::from_secs(8);
+    assert_eq!(finder.timeouts(), Timeouts { connect: CONNECT_MAX, response });
 }
 
 #[test]

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// The number of agents that reconnect per millisecond. A pace that the leader's host cannot keep
-/// makes agents time out and try again, so that the last of them return much later.
-const AGENTS_PER_MS: u64 = 4;
+/// The number of agents that reconnect per millisecond, which is about as many as the leader's
+/// thread registers. On a slower host they queue, and each waits for those ahead of it.
+const AGENTS_PER_MS: u64 = 8;
 
 /// The reconnect slots of all open sessions.
 #[derive(Debug)]
@@ -71,10 +71,10 @@ mod tests {
     #[test]
     fn delays_start_at_zero_and_end_before_the_ping_timeout() {
         let queue = ReconnectQueue::new(Duration::from_secs(15));
-        let mut slots: Vec<ReconnectSlot> = (0..60_000).map(|_| queue.join()).collect();
-        let waits = [0, 3, 4, 49_999, 50_004].map(|number| slots[number].wait_ms());
+        let mut slots: Vec<ReconnectSlot> = (0..120_000).map(|_| queue.join()).collect();
+        let waits = [0, 7, 8, 99_999, 100_008].map(|number| slots[number].wait_ms());
         assert_eq!(waits, [0, 0, 1, 12_499, 1]);
-        slots.swap_remove(400);
+        slots.swap_remove(800);
         assert_eq!(queue.join().wait_ms(), 100, "a released slot is reused");
     }
 }
