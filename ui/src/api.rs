@@ -1,5 +1,8 @@
 //! Calls the public API with the viewer's credentials. A call goes to this master in process and
 //! follows its redirect to the leader. A read that no leader answers is repeated as a stale read.
+//!
+//! Lists and totals therefore omit the roles that the viewer may not view. For a call through a
+//! follower, the audit log has the viewer's principal and the follower's address.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,8 @@
 //! The target's side of a transfer. It retries for as long as the source cannot be reached, and
 //! never writes to the copy again once it has reported a pass as done.
+//!
+//! A renamed file is sent again. If the disk has no room for the old and the new data together, a
+//! pass frees the old data, and the next one reads the whole volume again.
 
 use std::io::{self, ErrorKind, Read};
 use std::sync::atomic::Ordering;

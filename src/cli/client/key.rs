@@ -3,6 +3,11 @@
 //! A command builds its request from what it reads, and the request then changes that. So it stores
 //! those values in a note with its key. A repeat takes them from the note, sends the same request
 //! and gets the first result. The masters still compare the requests, and refuse a different one.
+//!
+//! Only `backup create SERVICE`, `backup delete` and `agent reconcile` treat different arguments as
+//! a new request, and a dry run ignores the key. A note that is too large when compressed is left
+//! out. A repeat may then be refused, and `holdfast audit list` shows whether the first run took
+//! effect.
 
 use std::collections::BTreeMap;
 

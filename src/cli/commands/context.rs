@@ -1,5 +1,11 @@
 //! `holdfast context list|show|use|set|update|import|remove|prometheus|timers`. Edits keep the
 //! file's comments and layout.
+//!
+//! An import writes an embedded `secret` or `tls-ca-data` to a private file in `imported/`. It does
+//! the same with the credential and the CA from the directory of `init` for a self-managed cluster,
+//! so that directory can be deleted. A repeated import of the same file keeps the masters, the CAs
+//! and the secret that the context has had since; to start afresh, the user removes the context
+//! first.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,10 @@
 //! The editor of a service's definition. The form carries the digest of the definition that it was
 //! opened with, so that the masters can refuse an outdated edit.
+//!
+//! The stored definition lacks the comments of the original file. If someone changes or scales the
+//! service meanwhile, the form shows the current definition below the user's text, to be merged.
+//! The preview of a new service lists the agents with room for an instance, but reserves nothing
+//! and does not check quota.
 
 use schema::{ServiceChange, ServiceResponse, ServiceText, TeamStatus, routes};
 use serde_json::{Value, json};

@@ -3,6 +3,10 @@
 //!
 //! A volume in use is read from a capture. If none can be made, as on a disk without room, it is
 //! read in place, and its tasks stay frozen until the end.
+//!
+//! That needs cgroups. An export also ends if the volumes come to need the space of its capture. It
+//! fails if a file changes while it is read, or if another file system is mounted inside the
+//! volume.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -3,6 +3,8 @@
 //!
 //! `xfs_quota` exits with 0 after many errors, so each change is read back through `statvfs`, which
 //! shows a project's limit as the size of its directory's file system.
+//!
+//! Renames and hard links into a project from outside fail with EXDEV.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -3,6 +3,10 @@
 //! `<root>/.leftovers/<order>-<n>/<role>/<id>`, where only an operator deletes them. On a MOUNT
 //! disk they cannot be moved, so the CREATE fails. Files that an operator put into an unstamped
 //! directory become part of the volume, as in Mesos.
+//!
+//! A CREATE also fails if the directory is a volume of another agent that shares the PATH disk, or
+//! if a MOUNT disk is not empty and cannot be stamped. That is the case without extended
+//! attributes, and for a root agent without `CAP_SYS_ADMIN`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

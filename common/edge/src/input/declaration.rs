@@ -1,5 +1,9 @@
 //! Lists of resources and attributes. Mesos' grammar (`resources::format::parse`) drops all spaces,
 //! pairs up any numbers in brackets and keeps quotes. These functions read what the writer meant.
+//!
+//! Mesos reads `[80,443]` as one range, and `CPUS` as a custom resource. An agent whose checkpoint
+//! holds that reading keeps it, with a warning. An agent also only warns of unknown JSON keys and
+//! of unclear text such as `cpus:1 5`, whereas the operator's commands refuse them.
 
 use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::format::parse::{self, InvalidAttributes};

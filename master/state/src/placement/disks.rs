@@ -2,6 +2,11 @@
 //!
 //! The reserved amounts alone decide whether something fits. Reports can be late or wrong, so they
 //! only order the candidates: a disk with a [`Risk`] comes last, and its use causes a warning.
+//!
+//! From best to worst, a disk has the space (or its agent has not reported), has it only until its
+//! other volumes are full, lacks it, has failed its last CREATE within ten minutes, is full, or is
+//! read-only. It also counts as full if the agent's work directory is. Disks that share a file
+//! system are judged separately. Offers to frameworks are not affected.
 
 use std::fmt;
 

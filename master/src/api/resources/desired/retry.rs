@@ -1,5 +1,9 @@
 //! Waits for the operations of a call, and places a volume again if its agent fails to create it.
 //! Such a volume has never had data, and the state has released what was reserved for it.
+//!
+//! The call fails if only a disk that has failed is left. Without a wait, the next call places the
+//! item. Nothing is released for an entry with `parents`, so that item stays on its agent until an
+//! operator deletes its reservation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,10 @@
 //! The volumes whose current copy went while it could not be used. Until somebody confirms such a
 //! loss, no file and no service gets an empty volume under that name.
+//!
+//! No loss is recorded for a volume that an operator had already put in the trash, or for
+//! destroying one that no task, import or backup has ever used. The masters know the time of a
+//! backup only from `holdfast volume note-backup`. If a restored backup may be older than an old
+//! copy, that copy stays in the trash until an operator destroys it.
 
 use std::sync::Arc;
 

@@ -2,6 +2,9 @@
 //!
 //! Such a move destroys the old copy on its target first, because both copies have the same id. If
 //! the source or its disk has just failed, that is the only usable copy, and the move cannot end.
+//!
+//! If the check fails or times out, the request fails with `AGENT_UNREACHABLE` and changes nothing,
+//! and a drain tries again later.
 
 use agent_protocol::message::MasterMessage;
 use resources::resource::Resource;

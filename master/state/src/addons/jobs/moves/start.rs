@@ -1,5 +1,9 @@
 //! Starts a move: checks the request, and gives the target the same reservations and volumes as the
 //! source has. The work is done on a copy of the state, so a rejection changes nothing.
+//!
+//! If the target already has free disk under the same reservation, the move uses that disk, and the
+//! source's disk stays reserved. A moved reservation merges with an equal one on the target, and
+//! its lease starts again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
