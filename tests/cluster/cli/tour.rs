@@ -1,5 +1,5 @@
-//! Replays the commands of the tutorial and of the guide to reservations in a shell against a fresh
-//! cluster. Their output must match the page, apart from ids and counts.
+//! Replays the commands of the tutorial and of the guides to reservations and files in a shell
+//! against a fresh cluster. Their output must match the page, apart from ids and counts.
 
 use std::env;
 use std::fs;
@@ -8,9 +8,11 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use regex::Regex;
+use regex::{Captures, Regex};
 
 use crate::support::harness::{DevCluster, free_port, without_holdfast_env};
+
+const TUTORIAL: &str = include_str!("../../../docs/start/tutorial.md");
 
 /// `curl` does not retry, so a busy machine must not cause an election.
 const ELECTION_TIMEOUT: &str = "2s";
@@ -18,12 +20,19 @@ const ELECTION_TIMEOUT: &str = "2s";
 const SHELL_SECONDS_MAX: &str = "300";
 
 /// Patterns for output that varies between runs, and their replacements.
-const VOLATILE: [(&str, &str); 3] =
-    [(r"\bS\d\b", "AGENT"), (r"at [1-9]\d*", "at COUNT"), (r"operation \d+-\d+", "operation ID")];
+const VOLATILE: [(&str, &str); 5] = [
+    (r"(…-|\w+-|\b)S\d\b", "AGENT"),
+    (r"at [1-9]\d*", "at COUNT"),
+    (r"operation \d+-\d+", "operation ID"),
+    (r"\d+ B\b", "BYTES"),
+    // The widths of columns follow the ids.
+    (" +", " "),
+];
 
 /// Stops the processes and tasks that a failure has left.
 const CLEANUP: &str = "jobs -rp | xargs -r kill; wait; for dir in trial/data/*/agent; do \
-                       [ ! -d $dir ] || holdfast stop-tasks --work-dir $dir 2> stderr; done";
+                       [ ! -d $dir ] || holdfast stop-tasks --work-dir $dir 2> stderr; done; \
+                       [ ! -d holdfast-dev ] || holdfast dev stop &> stderr";
 
 /// Marker that the shell prints after each command.
 const END_MARKER: &str = "--- the command has ended";
@@ -62,9 +71,8 @@ pub(crate) fn normalize(text: &str) -> String {
 
 /// Replaces the page's public and peer ports with those of a cluster at `port`.
 pub(crate) fn localize(text: &str, port: u16) -> String {
-    let parts: Vec<_> =
-        text.split("6050").map(|it| it.replace("5050", &port.to_string())).collect();
-    parts.join(&(port + 1000).to_string())
+    let shift = |found: &Captures<'_>| (found[0].parse::<u16>().unwrap() - 5050 + port).to_string();
+    Regex::new(r"\b[56]05[0-2]\b").unwrap().replace_all(text, shift).into_owned()
 }
 
 /// A shell that keeps its variables from one command to the next.
@@ -122,9 +130,8 @@ impl Drop for Shell {
     }
 }
 
-/// Returns a section of the tutorial.
-fn tutorial(heading: &str) -> &'static str {
-    let page = include_str!("../../../docs/start/tutorial.md");
+/// Returns a section of a page.
+fn section(page: &'static str, heading: &str) -> &'static str {
     page.split("\n## ").find(|part| part.starts_with(heading)).unwrap()
 }
 
@@ -143,15 +150,16 @@ fn replay(text: &str, port: u16) {
     }
 }
 
-#[tokio::test]
-async fn tour_of_a_first_service_matches_the_page() {
-    let dev = cluster();
-    replay(tutorial("A first service"), dev.port);
+#[test]
+fn tour_of_a_failover_matches_the_page() {
+    // The page starts the cluster in its text, on the default port.
+    let start = "```text\n$ holdfast dev --detach --port 5050 >/dev/null\n```\n";
+    replay(&[start, section(TUTORIAL, "A volume and a failover")].concat(), free_port());
 }
 
 #[test]
 fn tour_of_a_secured_cluster_matches_the_page() {
-    replay(tutorial("A secured cluster"), free_port());
+    replay(section(TUTORIAL, "A secured cluster"), free_port());
 }
 
 #[tokio::test]
@@ -159,6 +167,7 @@ fn tour_of_a_secured_cluster_matches_the_page() {
 async fn guide_to_reservations_matches_the_page() {
     test_support::require::programs(&["curl", "jq"]);
     let dev = cluster();
+    replay(section(include_str!("../../../docs/volumes/declaring.md"), "Desired state"), dev.port);
     replay(include_str!("../../../docs/start/reservations.md"), dev.port);
 }
 
