@@ -1,5 +1,8 @@
 //! Validates calls to the agent's `POST /api/v1` and serves the read-only ones. See
 //! `docs/mesos/operator-api.md`.
+//!
+//! The realm is `mesos-agent-readwrite`. The method, body and media types are checked as on a
+//! master. GET_RESOURCE_PROVIDERS is always empty.
 
 use axum::body::{Body, Bytes};
 use axum::http::header::CONTENT_TYPE;

@@ -1,5 +1,8 @@
 //! The executor API, `POST /api/v1/executor`: validates calls in Mesos' order, forwards them to the
 //! driver, and streams events.
+//!
+//! An unknown executor gets 400, and a bad token 401. An executor that is not subscribed, or has
+//! the token of another, gets 403. An UPDATE needs a `uuid` and SOURCE_EXECUTOR.
 
 use std::convert::Infallible;
 use std::time::Duration;

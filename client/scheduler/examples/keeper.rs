@@ -3,6 +3,15 @@
 //!
 //! It finds its reservation by a label, and derives the next step from each offer. So it needs no
 //! record of calls in progress, and follows a reservation that moves to another agent.
+//!
+//! The example has these limits:
+//!
+//! - A changed command applies at the next launch. A failing command is relaunched without backoff.
+//! - If growing the volume is refused, the task stays down until you go back to the old size.
+//! - A release waits while the volume is protected.
+//! - A move's old copy stays in the trash, and can block a new volume of that name.
+//! - Restored masters may not list the reservation. Run `holdfast restore finish` before a release.
+//! - It lists reservations through Holdfast's own API, so it does not run on Mesos.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

@@ -2,6 +2,12 @@
 //! downloading and extracting run as the task's user, so the fetcher gives a task no access that it
 //! does not already have.
 //!
+//! A download continues while the agent restarts, and needs the final status 200. Volumes are
+//! attached after the last fetch, so an archive cannot write to them. Archives are extracted into
+//! the top of the sandbox, even if `output_file` names a directory. Zip files may use Deflate,
+//! Deflate64 or bzip2. Local files are not cached, and downloads in progress do not count towards
+//! the cache's capacity.
+//!
 //! - `uri.rs`: translates a URI into a plan
 //! - `download.rs`: HTTP and HTTPS
 //! - `trust.rs`: verifies the certificates of servers

@@ -1,5 +1,8 @@
 //! Imports the work directory of a stopped Mesos agent. See `docs/mesos/migration.md`.
 //!
+//! The import adds only `meta/agent.redb`, `meta/checkpoint_id`, `volumes/stamps/` and an extended
+//! attribute on each volume's directory.
+//!
 //! Mesos keeps volumes at the same paths, so the import only stamps their directories and creates a
 //! checkpoint in which order 1 has made everything. The checkpoint appears with one rename; until
 //! then, each start begins the import anew. The masters learn the result from the registration.

@@ -1,5 +1,8 @@
 //! Operations on an agent's resources (see `docs/reference/operations.md`).
 //!
+//! A RESERVE must name the caller's principal in its top reservation. In a transaction it may name
+//! any principal if the next operation is a GROW_VOLUME that adds exactly this disk.
+//!
 //! - `validate`: entry points and errors of stateless validation
 //! - `rules`: the stateless rules
 //! - `conflict`: checks against the agent's existing volumes

@@ -1,4 +1,15 @@
 //! Allocates the free resources of one agent to frameworks. See docs/reference/allocation.md.
+//!
+//! An agent is skipped if it is inactive or missing from `--whitelist`, or if it fails the
+//! framework's offer constraints. Scheduled maintenance does not exclude it. Connected frameworks
+//! are tried in DRF order, in each role that they have not suppressed. The candidate is what is
+//! free for the role, less what a role guard or a service keeps, and less the shared, revocable and
+//! refined resources for which the framework lacks the capability. Quota then reduces it. If the
+//! rest reaches the minimum size and no decline filter covers it, it becomes one offer. So the
+//! first eligible framework usually gets all unreserved resources, and later ones get only their
+//! reservations.
+//!
+//! A filter on plain resources does not cover a reservation or volume that is later made of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

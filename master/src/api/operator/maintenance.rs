@@ -1,5 +1,10 @@
 //! Machine maintenance: `/maintenance/schedule`, `/maintenance/status`, `/machine/down`,
 //! `/machine/up` and the equivalent v1 calls.
+//!
+//! A machine is identified by a case-insensitive hostname, an IPv4 address, or both. An update
+//! replaces the schedule, which must list all machines that are down, and the affected offers are
+//! made again with `unavailability`. STOP_MAINTENANCE removes machines from the schedule, and lets
+//! their agents register again.
 
 use axum::response::Response;
 use proto::convert::maintenance as convert;

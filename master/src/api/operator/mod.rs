@@ -1,6 +1,16 @@
 //! The Mesos v1 operator API, `POST /api/v1`. This file checks leadership, method and body in
 //! Mesos' order, then dispatches by call type. See docs/mesos/operator-api.md.
 //!
+//! The first failing check determines the response: authentication in the realm
+//! `mesos-master-readwrite` (401), leadership except for stale reads (307 or 503), the method
+//! (405), `Content-Type` (400 or 415), the body's size, syntax and required fields (413 or 400),
+//! `Accept` (406), and the type UNKNOWN (501). Only Holdfast's own calls allow a `charset` in the
+//! content type.
+//!
+//! GET_AGENTS lists total, allocated and offered resources, and `agent_info.resources` holds the
+//! declared ones. The reads of frameworks and tasks include completed and unreachable ones.
+//! GET_OPERATIONS lists the pending operations, and those whose final status is unacknowledged.
+//!
 //! - `agent_commands.rs`: drain, deactivate, reactivate and mark gone
 //! - `quota.rs`, `weights.rs`, `maintenance.rs`: cluster-wide rules
 //! - `teardown.rs`: framework removal

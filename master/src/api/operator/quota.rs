@@ -1,4 +1,9 @@
 //! Role quotas: `/quota`, UPDATE_QUOTA and the older SET_QUOTA and REMOVE_QUOTA.
+//!
+//! GET_QUOTA returns both `configs` and the older `infos`. In an update, a missing guarantee is
+//! zero, a missing limit is unlimited, and an empty config removes the quota. SET_QUOTA sets each
+//! limit equal to its guarantee, and refuses a role that has a quota. The capacity for guarantees
+//! omits unreachable and unregistered agents.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

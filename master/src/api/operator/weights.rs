@@ -1,4 +1,7 @@
 //! Role weights: `/weights`, GET_WEIGHTS and UPDATE_WEIGHTS.
+//!
+//! Reads list only the weights that were set explicitly. `/weights` takes a PUT with a JSON array
+//! of `role` and `weight`.
 
 use axum::response::Response;
 use proto::convert;

@@ -1,5 +1,8 @@
 //! Roles with their frameworks and their reserved, allocated and offered resources, for `/roles`
 //! and GET_ROLES.
+//!
+//! A role is listed, with its ancestors, if it has a framework, allocation, offer, reservation,
+//! weight, quota or guard. With `--roles`, those roles and their ancestors are listed instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,12 @@
 //! ACCEPT: converts, validates and authorizes each operation in order. A failed operation is passed
 //! on as rejected, so that the framework receives the reason. The leader and the state machine
 //! check the offers and their resources. See docs/reference/operations.md.
+//!
+//! A framework may omit `allocation_info`; otherwise it must name the role of the offers. An ACCEPT
+//! without operations is a DECLINE. CREATE_DISK and DESTROY_DISK yield OPERATION_ERROR. The
+//! framework's own offers in a void call are released without a filter. Only the resources that the
+//! operations use must still be free, and only those enter the log, so an offer of any size can be
+//! accepted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

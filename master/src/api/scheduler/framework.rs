@@ -1,5 +1,9 @@
 //! Validates a framework's description in SUBSCRIBE and UPDATE_FRAMEWORK, and authorizes its roles.
 //! The leader checks the framework id and its owner.
+//!
+//! A resubscription ignores changes to `user` and `checkpoint`. UPDATE_FRAMEWORK gets 400 for them,
+//! and must state the unchanged principal. The tasks of a role that the framework gives up keep
+//! running.
 
 use prost::Message as _;
 use proto::convert;

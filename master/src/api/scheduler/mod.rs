@@ -2,6 +2,10 @@
 //! in Mesos' order, and passes the call to the leader, which runs the rest. See
 //! docs/mesos/scheduler-api.md.
 //!
+//! The checks are those of `operator/mod.rs`, in the realm `mesos-master-scheduler`. Every call but
+//! SUBSCRIBE needs `framework_id`, the framework's principal and the current `Mesos-Stream-Id`, or
+//! gets 400. A framework that is not subscribed gets 403.
+//!
 //! - `decode.rs`: decodes and validates a call
 //! - `framework.rs`, `patterns.rs`: validate `FrameworkInfo` and offer constraints
 //! - `subscribe.rs`, `encode/`: the event stream

@@ -1,6 +1,11 @@
 //! Checks an operation against its agent and builds detailed rejections. `apply`, the leader's
 //! early check and dry runs all use this code. Stateless validation and resource arithmetic are in
 //! the `resources` crate.
+//!
+//! An operator's call is checked in this order: the rules that need no state, authorization, that
+//! the agent is known and in sync, its number of unconfirmed operations, that a new volume's id is
+//! unused or the named volume exists, that the volume is not protected or trashed, that it is not
+//! in use, and that the consumed resources are free.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -301,7 +306,7 @@ impl Agent {
     }
 }
 
-/// Runs the validation that does not depend on the state. See docs/reference/operations.md.
+/// Runs the validation that does not depend on the state. `resources::operation` has the rules.
 pub(crate) fn check_form(
     principal: Option<&Principal>,
     agent_id: &AgentId,

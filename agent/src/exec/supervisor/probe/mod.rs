@@ -1,6 +1,13 @@
 //! Schedules a task's checks and evaluates their results. TCP and HTTP probes run on their own
 //! threads; command probes run as processes. A `members` command is a probe that runs once.
 //!
+//! As in Mesos, a command has the task's user, directory and environment. A health check ignores a
+//! new task's failures during its grace period, until the first success, and zero
+//! `consecutive_failures` means that it never kills. Results go out as TASK_RUNNING: `check_status`
+//! when a check's result changes, and `healthy` when the task becomes healthy or a failure counts.
+//! Later statuses and reconciliation repeat both. An unhealthy task gets the grace period of its
+//! kill policy, and ends as TASK_KILLED.
+//!
 //! - `tests.rs`: the evaluation of results
 
 use std::collections::BTreeMap;

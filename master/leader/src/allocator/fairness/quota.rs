@@ -1,6 +1,9 @@
 //! Enforces the guarantees and limits of top-level roles. A role consumes the reservations in its
 //! subtree, allocated or not, plus the unreserved non-revocable scalars allocated to its subtree.
 //!
+//! Quota reduces only unreserved, non-revocable scalars. A MOUNT disk that does not fit is omitted,
+//! because it cannot be divided.
+//!
 //! A role that once had a quota stays tracked until the term ends, which avoids recomputing its
 //! totals if the quota is set again.
 

@@ -79,9 +79,13 @@ impl Deliveries {
 /// The lengths of the event loop's queues at the last tick.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QueueLengths {
+    /// Published as `master/event_queue_http_requests`.
     pub calls: usize,
+    /// Published as `master/event_queue_messages`.
     pub agent_messages: usize,
+    /// Published as `master/event_queue_dispatches`.
     pub applied_entries: usize,
+    /// Commands that wait for a log entry. Published as `registrar/queued_operations`.
     pub proposals: usize,
 }
 
@@ -95,7 +99,7 @@ pub struct CycleStats {
     pub delays: RecentTimes,
 }
 
-/// The last 512 durations, oldest first.
+/// The last 512 durations, oldest first. A timer's metrics appear with its first sample.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecentTimes(pub VecDeque<Duration>);
 

@@ -1,6 +1,10 @@
 //! Counts the refused operations of frameworks, and reports repeats at growing intervals. The audit
 //! log keeps whole Raft entries, so a repeat must not become one: `handlers/accept.rs` proposes no
 //! ACCEPT without effect for a framework that is listed here.
+//!
+//! The API keeps the same record of refused SUBSCRIBE and UPDATE_FRAMEWORK calls. They are shown
+//! after `STUCK_CALLS` calls, or after one if the framework stays down. Neither record is
+//! replicated, so a new leader does not know earlier refusals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -45,7 +45,7 @@ pub enum Rejection {
         /// The requested id.
         agent_id: AgentId,
     },
-    /// The operation is malformed. docs/reference/operations.md lists the rules.
+    /// The operation is malformed. `resources::operation` has the rules.
     #[error("invalid {operation} operation on agent {agent_id}: {reason}")]
     Invalid {
         /// The target agent.

@@ -1,5 +1,9 @@
 //! LAUNCH and LAUNCH_GROUP steps of an ACCEPT. A launch removes its resources from the remaining
 //! offers, except for shared volumes, which any number of tasks may use.
+//!
+//! An executor uses no shared volume, and a task does not mix revocable and non-revocable amounts
+//! of one resource. An invalid or unauthorized launch yields TASK_ERROR with REASON_TASK_INVALID or
+//! REASON_TASK_UNAUTHORIZED, or with their TASK_GROUP forms for every task of a group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

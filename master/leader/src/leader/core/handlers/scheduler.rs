@@ -1,6 +1,9 @@
-//! Handles all scheduler calls except SUBSCRIBE and ACCEPT, with checks in the order given in
-//! docs/mesos/scheduler-api.md. A call that must survive a failover is answered once it is
-//! applied.
+//! Handles all scheduler calls except SUBSCRIBE and ACCEPT. See docs/mesos/scheduler-api.md. A call
+//! that must survive a failover is answered once it is applied.
+//!
+//! A KILL is ignored if the task has ended or `agent_id` is wrong, and an unknown task is
+//! reconciled instead. A DECLINE ignores unknown offers and those of other frameworks. The answer
+//! to an inverse offer is recorded in the maintenance status.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
