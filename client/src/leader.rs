@@ -1,5 +1,8 @@
 //! Finds the leader and retries. Any request is sent again if it was certainly not executed
 //! (connection refused, 307, 503). After a lost response, only a repeatable one is.
+//!
+//! A client keeps the credential and the masters that it was created with, including the addresses
+//! that had been announced by then. Only its CA file is read again when that changes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

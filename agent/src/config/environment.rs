@@ -1,5 +1,9 @@
 //! Builds the base environment of tasks from a few inherited variables and
 //! `--executor-environment-variables`.
+//!
+//! A container image's variables, the `MESOS_*` variables and the task's own override this base, in
+//! that order. The tasks of a group also get `MESOS_CONTAINER_IP`, which is the agent's advertised
+//! address or, if that is a name, `LIBPROCESS_IP`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -1,5 +1,9 @@
 //! The agent's side of `holdfast/principals.proto`. The principals and the unsent audit records are
 //! kept in a file, so that logs and exec work without a leader, also after a restart.
+//!
+//! The file also has the last 1,000 revocations, from which restored masters learn of those since
+//! their backup. After the agent restarts, a team can read the logs of earlier tasks only while
+//! their service still runs on this agent.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

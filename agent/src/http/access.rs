@@ -1,5 +1,9 @@
 //! Authenticates HTTP clients and filters the agent's state by their ACLs. See
 //! `docs/operate/security.md`.
+//!
+//! `/health`, `/version`, `/probe-master` and `/leader-hint` never need credentials. Of the ACL
+//! actions, an agent uses `access_sandboxes`, `access_mesos_logs`, `set_log_level`,
+//! `get_endpoints`, those for viewing, and those for nested containers, images and volume data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Drill `leader-kill`: repeatedly kills the leader with calls in flight. Every acknowledged call
 //! must be present on every master, on the agents and on their disks.
+//!
+//! In the report, `GAP MS` is the time from the kill until another master acknowledges a call.
+//! `UNKNOWN` counts the calls that were in flight, each of which must have been applied once or not
+//! at all.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,12 @@
 //! gRPC between masters. Every call and response carries a `Hello` that identifies the sender, and
 //! each peer has separate connections for control messages, entries and snapshots.
 //!
+//! With TLS, a peer's certificate must be signed by the peer CA, and be valid for the host of a
+//! current or recently removed member, or of a master found through `--peers` or `--join`. With a
+//! separate peer CA, a certificate for any other host can read the member list, but cannot take
+//! part in Raft. Removed and wiped masters need that access to learn that they must exit. Without
+//! TLS, the port has no timeout for silent connections.
+//!
 //! - `hello.rs`: the identity check on every call
 //! - `identify.rs`: asks which node listens at an address
 //! - `client.rs`, `server.rs`: outgoing and incoming Raft calls

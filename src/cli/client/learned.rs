@@ -1,5 +1,8 @@
 //! Keeps three things between commands: the members of each context's cluster, its authorities, and
 //! the IP addresses of the masters. The command itself has ended by then, so no error fails it.
+//!
+//! The IP addresses are in `~/.cache/holdfast/addresses.json`, and serve when a lookup fails or is
+//! slow. They are kept only with TLS.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

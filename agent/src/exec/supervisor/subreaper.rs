@@ -3,6 +3,10 @@
 //! A daemon that leaves its process group and loses its parent is adopted by the nearest subreaper.
 //! If that were the supervisor, the daemon could not be attributed to a task. The keeper adopts the
 //! processes of one task only, reports the task's exit status, and stays until they are gone.
+//!
+//! A task is reported as terminated only after all its processes have exited. Without cgroups, a
+//! daemon can still survive if it has left its session and cleared its environment, and the task's
+//! supervisor is killed. A custom executor must clean up after its own tasks.
 
 use std::io::{self, BufReader, Write as _};
 use std::os::unix::net::UnixStream;

@@ -1,5 +1,10 @@
 //! Keeps the processes of teams away from a master's keys and log. The masters refuse the name of
 //! their user, but only the host knows the ids that own their files.
+//!
+//! Every process of a team is refused the owner of the standard places and of `master` beside the
+//! agent's work directory, and also their group if that has rights to the directory. The uid and
+//! gid of `holdfast` are refused for processes without an image, or with host paths or URIs. On a
+//! master's host, an image whose user has that uid by chance therefore needs another `user`.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,4 +1,10 @@
 //! Resolves a task's user in its image or through NSS, and runs code with its credentials.
+//!
+//! A name comes from the image's `/etc/passwd`, or else from the host, and an unknown or empty name
+//! fails the task. A uid without an entry gets the group 0 in an image, as in Docker, and
+//! `NO_GROUP` on the host. In an image any group may be named. On the host it must be one of the
+//! user's groups, or an unassigned gid equal to the uid. The masters treat the uid 0 as `root`, so
+//! the agent refuses other names for that uid.
 
 use std::io;
 use std::path::Path;

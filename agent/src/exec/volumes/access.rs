@@ -3,6 +3,12 @@
 //! `ownership.rs` handles a volume with one user. A shared volume belongs to a group of its own
 //! with mode 2770, and each task that uses it gets that group as a supplementary group, like Mesos'
 //! `--volume_gid_range`. The users of a task group share their directories in the same way.
+//!
+//! The tasks of a group mount their executor's volume through a PARENT sandbox path. The first
+//! writer that is not root owns the volume. Further users get access through a group, which
+//! replaces the directory's former group, and the files inside keep their permissions. A custom
+//! executor's task fails if another user's task is using the same shared volume, or if its mount is
+//! read-only without `filesystem/linux`.
 
 use std::fs;
 use std::io;

@@ -3,6 +3,10 @@
 //! A new volume takes both from the task's image, and later keeps what its tasks set. It changes
 //! hands when the user changes. It may be open to other users only below a closed directory, which
 //! a task passes by having the volume mounted.
+//!
+//! The agent closes the directory above such a volume with the mode 0700. It cannot do so on a
+//! MOUNT disk, or while an executor runs without `filesystem/linux`. Each launch then removes the
+//! volume's permissions for others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};

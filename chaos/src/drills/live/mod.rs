@@ -1,6 +1,12 @@
 //! The drill for a cluster in use. It needs only the API: the leader injects the faults into
 //! itself, and decides whether they are safe.
 //!
+//! The isolated leader behaves like a frozen process: its kernel accepts connections, and nothing
+//! answers. The drill's waits grow in proportion to the isolation. A gap that ended only with the
+//! isolation is a lower bound, and violates any `--max-gap`. So does a gap for writes or agents
+//! that could not be measured. The first violation ends the drill, and so does a fault that the
+//! leader keeps refusing. If no agent has room for canaries, the drill injects nothing and fails.
+//!
 //! - `lease.rs`: the steps of a drill at the masters
 //! - `fault.rs`: one fault, and the leaders and agents after it
 //! - `canary.rs`: reservations and volumes that count the acknowledged calls

@@ -7,6 +7,13 @@
 //! The budget is divided into shares. A call takes them in one order (upload, decoding, response),
 //! and takes all that it needs of a share at once, so holders cannot deadlock.
 //!
+//! While a share is full, the clients that hold it and are slow lose their connection. A client is
+//! slow once it is 2 s behind 250 kB/s when sending, or 1 MB/s when reading. So is a large call
+//! that has run for 30 s, and an agent that pauses for as long. A call that cannot get its share
+//! gets 503, and a bulk stream ends with `UNAVAILABLE`. A bulk stream holds the size of its largest
+//! message until it ends. The budget excludes each connection's own buffers, gRPC responses and
+//! `/metrics`.
+//!
 //! - `shedding.rs`: metrics and warnings
 //! - `slots.rs`: the limit on connections
 //! - `share.rs`: one share of the budget, with its queue

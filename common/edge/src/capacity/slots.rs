@@ -1,5 +1,10 @@
 //! Counts the descriptors that clients cause, so that some remain for Raft and the disk. The table
 //! is global, like the limit of the operating system.
+//!
+//! Once clients have all of their descriptors, a new connection replaces the one that has been idle
+//! longest. If none is idle, the new one is closed at once. A connection is not idle if it has a
+//! request or stream in progress, or belongs to a v0 driver or an executor. ZooKeeper connections
+//! may take a quarter of the clients' descriptors, and a follower's connections to the leader half.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,9 @@
 //! Builds the OpenAPI 3.1 document from the declared routes. `tests/openapi/run` checks a running
 //! cluster against it, and runs generated clients.
 //!
+//! A result's schema also has the keys of its dry run, and requires only the common keys. Unsigned
+//! 64-bit integers are declared as `int64`, which all generators know.
+//!
 //! - `operation.rs`: the builder of one operation, with the options and errors that routes share
 //! - `reference_tests.rs`: writes `docs/api/routes.md` from the document
 

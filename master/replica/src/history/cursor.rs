@@ -1,4 +1,10 @@
 //! Event cursors, and the fingerprints that tell apart two logs with the same indexes.
+//!
+//! The cursor `14-2` means the second event of log entry 14, and `14` means the whole entry.
+//! Indexes repeat after `snapshot restore`, after `recover`, and when all masters go back to copies
+//! of their disks. From a cluster's first restore on, its cursors therefore end with a fingerprint
+//! of their entry, as in `14-2-h5c1e09af`. Masters that went back to copies of their disks cannot
+//! know that until an agent shows them a later state, so their cursors get fingerprints only then.
 
 use std::fmt;
 use std::str::FromStr;

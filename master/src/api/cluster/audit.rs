@@ -1,5 +1,11 @@
 //! Audit log endpoints: who requested what, from where, the values before and after, and the
 //! outcome. The audit log consists of Raft log entries, linked by the digest chain.
+//!
+//! Besides requests, the log records the operations of purges, expired leases and the trash, and
+//! rejected registrations of agents. The entry of an ACCEPT lists only the resources that it uses,
+//! and its refused operations add entries with the same `index` and `slot`. A change of the log
+//! level appears only in the process's own log. A master that caught up from a Raft snapshot lacks
+//! the earlier entries. Entries are not filtered by role.
 
 use std::collections::VecDeque;
 use std::io;

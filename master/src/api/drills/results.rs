@@ -1,5 +1,8 @@
 //! `/api/v1/drill/results` and `/api/v1/drill/schedule`. Neither needs a drill's lease or a healthy
 //! cluster, so a drill that was refused can record why.
+//!
+//! Any principal may read the results, but their reasons and principals need `run_drills` or
+//! `manage_servers`. The masters accept a pass only if they saw that drill cause an election.
 
 use std::time::Duration;
 

@@ -1,6 +1,10 @@
 //! Reports how an agent's disk differs from the log, and handles `POST
 //! /api/v1/agents/{id}/reconcile`, with which an operator adopts, forgets or recreates each
 //! differing object.
+//!
+//! A reconciliation sends one event for each resource that it forgets, then one for each that it
+//! adopts, and last `AGENT_UPDATED`. These events have no `operation_id`, and include the
+//! unreserved resources that make up the difference.
 
 use axum::response::Response;
 use resources::operation::Operation;

@@ -1,5 +1,8 @@
 //! The writes that measure a pause. They go to the masters in turn, and none waits for an earlier
 //! one, so that a call that hangs hides nothing. Each adds a thousandth to one reservation.
+//!
+//! For `closed-port`, each write opens a new connection. The writes are not in the history, but the
+//! state must have as many of them as were acknowledged, plus at most those with an unknown result.
 
 use std::time::{Duration, Instant};
 

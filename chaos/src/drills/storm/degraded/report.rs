@@ -1,4 +1,8 @@
 //! The result of the drill: each case beside its expected result, and the worst pause first.
+//!
+//! The worst pause is that of the cases in which writes must resume. The length of an expected stop
+//! is mostly that of its fault, so the longest of those comes second. The elections of a case are
+//! the new terms until the cluster has recovered, so failed elections count too.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //! the disk of an agent with orders in flight. No process may end, and nothing may be acknowledged
 //! that was not stored. Once space is freed, every operation must complete and nothing may be lost.
 //!
+//! With fewer than three masters, one full disk already leaves no majority with space, so every
+//! round on masters requires 507. In the report, `HEALED MS` is the time from freeing the space
+//! until a call that adds data succeeds, and no process reports a full disk.
+//!
 //! - `disks.rs`: moves the processes to small disks and back
 //! - `masters.rs`: the rounds on masters
 //! - `agent.rs`: the round on an agent

@@ -3,6 +3,9 @@
 //! The loop works on a limited window of calls, which leaves room in the log for agents' commands.
 //! Callers take turns at entering it, so a flood delays another caller by about one window. A full
 //! backlog refuses the call that it would serve last, which is one of the flood.
+//!
+//! A caller is a principal, a principal's frameworks, or a service. Without authentication, hosts
+//! take the place of principals. A call's weight grows with its resources, operations or tasks.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};

@@ -1,5 +1,16 @@
 //! The endpoints of principals. They are for administrators: the callers who may replace the ACLs,
 //! and so could give anyone any right already.
+//!
+//! Masters and agents store only the SHA-256 of a secret. For a principal of libmesos, the masters
+//! also keep it encrypted, and only such a principal can authenticate a v0 driver. None of these
+//! principals can register an agent. The last administrator cannot be deleted, nor can an owner in
+//! a guarded role.
+//!
+//! A team's principal cannot read flags, `/metrics` or the audit log, and GET_METRICS gives it only
+//! the cluster's totals. It does not see frameworks with several roles. If an administrator's
+//! service in its role runs as another user, it can neither use `task exec` there nor set that
+//! service's secrets. A `run_tasks` rule of the masters that lists the principal or a user
+//! restricts the team further, on agents too.
 
 use std::collections::BTreeSet;
 

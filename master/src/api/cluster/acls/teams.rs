@@ -1,4 +1,10 @@
 //! The endpoints of the records of teams. An administrator changes them, and a team reads its own.
+//!
+//! A change is refused without `force` if a service could then not restart or be backed up. To
+//! change its backup directory, a team therefore clears it, applies its services with the new `to`,
+//! and then sets the new one. Earlier backups stay usable. No team can write among another role's
+//! backups, so a service needs a different `to` if another role once backed up one of that name. A
+//! team that has reached its share of backup jobs can still restore and recover instances.
 
 use std::path::{Component, Path};
 

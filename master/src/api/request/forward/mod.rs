@@ -3,6 +3,13 @@
 //! The request keeps its credentials, so the leader authenticates and authorizes the caller itself.
 //! The follower adds only the caller's address, in a header that also prevents a second hop.
 //!
+//! If the follower cannot connect, it waits briefly for a new leader, and then answers 503. If the
+//! receiver no longer leads, only a call with an idempotency key waits in that way. A response
+//! counts as lost once the follower knows a new leader, or has known none for
+//! `LEADERLESS_TIME_MAX`. A call with a key then goes to the new leader, where its `wait` starts
+//! again. Any other write gets 504, and a read 503. Routes that store no key are never repeated. A
+//! leader that removes itself also loses its response, but its successor completes the change.
+//!
 //! - `connections.rs`: the connections to the leader
 //! - `source.rs`: the address that the leader records
 
