@@ -1,9 +1,10 @@
 //! `holdfast drill live|results|schedule`: the drill for a cluster in use. Unlike the local drills,
 //! it takes the connection flags of operator commands.
 //!
-//! A refused start is retried for 5 s, and then recorded as skipped. Ctrl-C exits with 130. If
-//! `--min-interval` finds another drill, the JSON has only `outcome` and `reason`, and nothing is
-//! recorded. If a result cannot be recorded, the command warns and keeps its exit code.
+//! A refused start is retried for as long as an isolation lasts, and then recorded as skipped.
+//! Ctrl-C exits with 130. If `--min-interval` finds another drill, the JSON has only `outcome` and
+//! `reason`, and nothing is recorded. If a result cannot be recorded, the command warns and keeps
+//! its exit code.
 //!
 //! - `results.rs`: the results and the schedule that the cluster keeps
 //! - `restore.rs`: `holdfast drill restore`, which needs no cluster
