@@ -1,6 +1,9 @@
 //! Copies all volumes of an instance as they are at one point in time. Most of the work happens
 //! while the task runs. The rest happens in one freeze for all volumes, because data and log from
 //! different moments do not make a database.
+//!
+//! A reflink also delays the writes to its file, which `max_pause` does not cover. Without cgroups,
+//! the freeze does not pause the commands of `task exec`.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,5 +1,7 @@
 //! Compares what an instance has reserved with what its definition asks for, and picks the missing
 //! resources from an offer.
+//!
+//! A port of the form `any` gets a number from 31000 to 32000 if one is free.
 
 use std::collections::BTreeMap;
 

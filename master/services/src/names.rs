@@ -1,4 +1,7 @@
 //! The DNS names of instances: where each one points, and when templates use them.
+//!
+//! An instance whose health is not confirmed keeps its own name but leaves the service's, unless no
+//! confirmed instance is ready. An instance loses the primary's name once it is told to stop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,11 @@
 //! Uses offers: places new instances, reserves what is missing, creates and resizes volumes, and
 //! launches tasks. Every offer is accepted or declined in the pass that sees it. An instance that
 //! has all its reservations starts without one.
+//!
+//! A new instance goes to the offered agent with the best disks, and then to the one with the
+//! fewest instances of its service. If that agent cannot create the first volumes and another disk
+//! can take them, the instance is placed again. One that has any volume there, even in the trash,
+//! stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,10 @@
 //! Decides which instances stop next: their turns in an update, and the stops that the disruption
 //! budget (`master/state/src/addons/services/budget.rs`) allows.
+//!
+//! A halted update resumes by itself once the failed instance stays healthy. After the failure of
+//! an updated sidecar, the update waits until it has run for a while, and halts at the third
+//! failure. A sidecar that kept failing before the update is ignored, unless the service has
+//! `min_ready` or the update changes `sidecars`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -6,6 +6,9 @@
 //! and the task ends. Without one it runs again, and for the masters it has never stopped using its
 //! resources. The supervisor obeys only the first decision about a crash, and none after a stop, so
 //! safety does not depend on timing.
+//!
+//! If the leader is lost between its acknowledgement and the next launch, the instance stays down
+//! until there is another leader.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

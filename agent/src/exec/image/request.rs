@@ -1,4 +1,8 @@
 //! Translates the image of a `ContainerInfo` into a plan for a supervisor.
+//!
+//! The credential is the first that matches among `image.docker.config`, `image.docker.credential`
+//! and `--docker-config`. In a `config.json`, the key is a registry or a prefix of the repository,
+//! and the longest match wins.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,6 +1,9 @@
 //! Measures an executor's sandbox and volumes, and finds those that exceed their size. The
 //! supervisor does this, so that limits hold while the agent is down, and the agent reuses the
 //! results.
+//!
+//! Rounds are up to five minutes apart if there are many files. A task that starts on an overfull
+//! volume has one interval to delete data. Deleted files that are still open are not counted.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

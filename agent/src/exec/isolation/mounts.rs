@@ -3,6 +3,11 @@
 //! The sandbox and the volumes are first cloned as detached mounts. An empty file system then
 //! covers the agent's directories, and the clones are attached where the task expects them. Host
 //! paths are cloned after that, so that a parent of the work directory does not reveal it.
+//!
+//! For a user other than root, a mount point inside a host path must already exist. A volume at an
+//! absolute path also disables set-user-id programs for such a user, because `sudo`, for example,
+//! would trust files mounted at `/etc`. On a host without `/etc/resolv.conf`, a task outside a
+//! container sees `/etc` read-only, and without the mounts below it.
 
 use std::fs::{self, DirBuilder};
 use std::io;

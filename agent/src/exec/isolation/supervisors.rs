@@ -1,5 +1,8 @@
 //! Moves supervisors out of the agent's cgroup. systemd signals every process in the cgroup of a
 //! unit, whatever its `KillMode`, and reports those that outlast a restart.
+//!
+//! Under cgroups v1, only the hierarchy in which systemd tracks processes changes, so the resource
+//! limits of the unit still cover the tasks.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -5,6 +5,9 @@
 //! Its standard input is a socket. The agent sends the plan with the command's three descriptors,
 //! and then one byte for each signal. The keeper answers with two lines of JSON: the command's pid
 //! or why it did not start, and its exit.
+//!
+//! In a container image, a daemon that has left the command's process group runs until the task
+//! ends.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read as _, Write as _};

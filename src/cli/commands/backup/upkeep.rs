@@ -1,4 +1,7 @@
 //! `holdfast backup delete` and `holdfast backup rekey`.
+//!
+//! A rekey passes the new password in a temporary secret, `backup-password-…`. An interrupted
+//! command leaves that secret behind, and an operator can delete it once the job has ended.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -2,6 +2,9 @@
 //! with the task's exit code, and removes itself.
 //!
 //! - `offer.rs`: picks resources from an offer
+//!
+//! If output is rotated away before it is read, the command kills the task and exits with 1. After
+//! Ctrl-C it exits with 130.
 
 mod offer;
 

@@ -1,4 +1,6 @@
 //! `service logs`: finds the task of each instance, and prints its output as `task logs` does.
+//!
+//! With `--follow`, it does not continue with the tasks that replace those of the instances.
 
 use bytes::Bytes;
 use clap::Args;

@@ -1,4 +1,7 @@
 //! `holdfast task logs`. The agent joins the rotated files and follows the current one.
+//!
+//! After a broken connection, the command retries and continues at the same byte. If output is
+//! rotated away before it is read, the command fails instead of skipping that output.
 
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};

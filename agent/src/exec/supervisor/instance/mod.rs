@@ -7,6 +7,11 @@
 //! - `files.rs`: files and secrets
 //! - `restart.rs`: restarts in place after a crash
 //! - `sidecars.rs`: starts, restarts and stops sidecars
+//!
+//! With a container image, each init step and sidecar has its own root file system, processes and
+//! `/dev/shm`. The volumes belong to the service's user, so one that runs as another user than that
+//! or root usually cannot open them. A file of the service in an image is a mount, which can be
+//! changed but not renamed.
 
 pub(super) mod files;
 pub(super) mod restart;

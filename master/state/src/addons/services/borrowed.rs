@@ -4,6 +4,10 @@
 //! A volume cannot change its labels, so the service's record lists what it has borrowed. The entry
 //! names no agent, and thus follows a move. It also outlasts the volume, so that the instance waits
 //! instead of starting empty.
+//!
+//! To resize a borrowed volume, an operator stops the instance and changes the file that declares
+//! the volume. It can be destroyed only while the instance does not run. After a replacement or a
+//! restore, the way back to it is to delete the service with its own volumes and apply it again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! `ServiceAction::Stop`, and `apply` checks the budget and kills the task in the same command, so
 //! the next command already counts the instance as unavailable. The leader runs the same check
 //! first, with what the log lacks: which agents are connected.
+//!
+//! If several instances have lost their readiness while another still has it, requested restarts of
+//! them go one at a time. Any other repair of that state needs `--force`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

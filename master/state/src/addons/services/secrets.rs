@@ -3,6 +3,10 @@
 //! A new value starts a new revision of each service whose tasks use it. The earlier revisions are
 //! pinned to the version that they had, so an instance that crashes before its turn, or while the
 //! update has halted, restarts with the value that worked.
+//!
+//! An unchanged value restarts nothing, and neither does a secret that only `backup` uses. A name
+//! with `{index}` stands for one secret per instance. All of those must exist before an apply or a
+//! scale-up, and a new value restarts only its own instance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! Creates a service from the backups of another. A database keeps the addresses of its members and
 //! the place of its archive in its data, where Holdfast cannot change them. So a clone that may
 //! reach either is created stopped.
+//!
+//! A clone of an older backup gets the definition of that time only if the service's history still
+//! has it. If the job of an instance fails, that instance waits for a restore that names a backup.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

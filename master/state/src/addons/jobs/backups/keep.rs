@@ -1,4 +1,7 @@
 //! The choice between the two copies that a recovery or a replacement leaves.
+//!
+//! Each `--keep returned` undoes one of them. It needs the agents of both copies, unless that of
+//! the newer one is marked gone.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! A backup counts as proven once an agent other than the one that stored it has read it. The job
 //! tries a few other agents in turn, and then the backup's own, which can still find damage.
+//!
+//! A backup that is cancelled during its proof stays listed, and its job counts as finished. A
+//! later verification by another agent proves it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

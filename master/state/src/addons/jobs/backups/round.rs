@@ -1,6 +1,8 @@
 //! The backups of one `backup create` or scheduled run are a round. Clients and the schedule ask
 //! for one instance at a time, so the state groups them: a backup joins the service's last round
 //! if that is recent and lacks its instance.
+//!
+//! A service that has grown since a round must be scaled back before it goes back to that round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
