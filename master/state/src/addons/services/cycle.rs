@@ -3,6 +3,9 @@
 //!
 //! A request records the reason for a start. The command that reports the instance as ready removes
 //! it, so neither a crash nor a failover can repeat a `bootstrap` that has succeeded.
+//!
+//! A stopped instance stays stopped through updates, scaling, moves, replacements and drains. A
+//! stopped service that is deleted and applied again runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
