@@ -2,6 +2,11 @@
 //!
 //! - `machine.rs`: gathers the facts about the machine that is absent or under test
 //! - `decision.rs`: decides the next step from them
+//!
+//! Waits run on cluster time, so a leader change in an idle cluster can restart one. No step is
+//! taken until the other agents have found the new leader. A master counts as on an agent's machine
+//! if their addresses have the same host name or IP address. No backup counts as proven if the last
+//! probe of its target has failed.
 
 mod decision;
 mod machine;

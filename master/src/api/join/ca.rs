@@ -1,5 +1,6 @@
 //! Rotates the certificate authorities, and issues the certificates of clients. A rotation advances
 //! only on a call, and only once every host has completed the phase, so it can rest in any phase.
+//! It cannot wait for an agent from `init` that has never connected, which no master knows.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};

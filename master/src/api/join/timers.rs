@@ -1,5 +1,5 @@
 //! `/api/v1/timers`: records what the package's timers have saved and when they have succeeded, and
-//! lists those that are behind or have stopped.
+//! lists those that are behind or have stopped. A timer reports what it has saved only over TLS.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //! Every form of the command updates the list of hosts and writes the files that are missing or
 //! outdated, so repeating an interrupted command completes it.
 //!
+//! The subcommands also work in a self-managed cluster until its first `ca rotate`, but know
+//! nothing of hosts that have joined by token. `init set` has no effect on a flag that `settings`
+//! has ever set or unset, and `init framework` none on a principal that was updated or deleted.
+//!
 //! - `flags.rs`: the subcommands and their flags
 //! - `inventory.rs`: the list of hosts, `cluster.toml`
 //! - `settings.rs`: the flags that hosts share, `settings.toml`

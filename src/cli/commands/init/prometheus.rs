@@ -1,6 +1,7 @@
 //! The folder `prometheus/`, which holds the contents of `/etc/prometheus`: the scrape jobs, the
 //! alert rules, the certificate authority and the secret of `monitor`. `init` writes it from the
-//! inventory, and `holdfast context prometheus` from the running cluster.
+//! inventory, and `holdfast context prometheus` from the running cluster. The latter never touches
+//! the secret, and keeps the shared names until the operator deletes the line that records them.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
 //! Finds the hosts that may accept a secret or an authority that the leader no longer does.
+//! A master that is away is named only by the leader that made the rotation. Later leaders report
+//! it as not answering.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
