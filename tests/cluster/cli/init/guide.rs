@@ -1,5 +1,5 @@
-//! Replays the sections of `docs/reference/init.md` and `docs/operate/hosts.md` that change a
-//! running cluster. Their hosts become loopback addresses, and child processes replace systemd.
+//! Replays the sections of `docs/operate/older-clusters.md` and `docs/operate/hosts.md` that change
+//! a running cluster. Their hosts become loopback addresses, and child processes replace systemd.
 
 use std::fs;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::support::harness::DEADLINE;
 use crate::support::wait;
 
 const GUIDE: &str = concat!(
-    include_str!("../../../../docs/reference/init.md"),
+    include_str!("../../../../docs/operate/older-clusters.md"),
     include_str!("../../../../docs/operate/hosts.md")
 );
 
