@@ -292,7 +292,7 @@ class Healing(Healed):
         self.await_absent(self.host)
         for host in self.masters:
             self.run_on(host, "systemctl stop holdfast-master")
-        self.follow(blocks("backups/restoring.md#Most masters are lost")[0], self.masters[0])
+        self.follow(blocks("recover/runbook.md#Most masters are lost")[0], self.masters[0])
 
         def look() -> None:
             printed = installed.run(None, f"! holdfast heal {QUICK}")

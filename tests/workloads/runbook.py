@@ -24,7 +24,8 @@ from installed import run
 from manual import FIRST_AGENTS, FIRST_MASTERS, blocks, enter
 from owners import PASSWORD, Ledger, Postgres
 
-RUNBOOK = "backups/restoring.md"
+RUNBOOK = "recover/runbook.md"
+RESTORING = "backups/restoring.md"
 # The runbook's new host, in the test's network.
 EXAMPLE_HOST = "192.0.2.7"
 
@@ -85,7 +86,7 @@ class Runbook(Deployment):
 
     def start(self) -> None:
         self.deploy("--master-flag snapshot-interval=10secs")
-        self.follow(blocks(f"{RUNBOOK}#What to keep")[0])
+        self.follow(blocks(f"{RESTORING}#What to keep")[0])
         shutil.rmtree("production")
         self.watcher = Watcher()
         self.watcher.start()
@@ -127,7 +128,7 @@ class Runbook(Deployment):
     def finish(self, limit: int) -> None:
         until(self.require_voters)
         until(self.resolve)
-        self.follow(blocks(f"{RUNBOOK}#Finish")[0] + "holdfast doctor")
+        self.follow(blocks(f"{RUNBOOK}#Finish a restore")[0] + "holdfast doctor")
         print(f"{len(self.typed)} commands:", *self.typed, sep="\n  ")
         require(len(self.typed) <= limit, f"the limit is {limit} commands")
         self.check_work()
@@ -165,7 +166,7 @@ class Runbook(Deployment):
             hosts.unplug(host)
         self.lose(self.masters)
         self.masters = list(NEW_MASTERS)
-        script = blocks(f"{RUNBOOK}#New machines")[0]
+        script = blocks(f"{RESTORING}#New machines")[0]
         self.follow(script.replace(EXAMPLE_HOST, self.masters[0]), self.masters[0])
         self.join_the_others()
         self.keeper.flags = Ledger.access(self.masters)

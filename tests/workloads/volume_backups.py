@@ -22,8 +22,8 @@ from soak.journal import ROLLBACK
 
 PAGE = "backups/volume-backups.md"
 UNIT = "holdfast-volume-backup@ledger"
-(RUNBOOK,) = blocks(f"{PAGE}#A machine is lost")
-(DISK_RUNBOOK,) = blocks(f"{PAGE}#A disk is lost")
+(RUNBOOK,) = blocks("recover/runbook.md#A machine is lost")
+(DISK_RUNBOOK,) = blocks("recover/runbook.md#A disk is lost")
 ENVIRONMENT = RUNBOOK.splitlines()[0]
 SAVE_SHOP = f"{ENVIRONMENT}; KEEP='--keep-last 1' holdfast-volume-backup save shop"
 
@@ -156,7 +156,7 @@ class VolumeBackups(SharedHost):
         shutil.rmtree(f"/run/hosts/{self.spare}{WORK_DIR}/volumes/roles/shop/orders")
         until(lambda: require(shop()["unavailable"], "the volume is available"))
         script = DISK_RUNBOOK.replace("ledger/ledger", "shop/orders").replace("S0", self.ids["S1"])
-        destroy, restore = script.splitlines()
+        _, destroy, restore = script.splitlines()
         restore = restore.replace("ledger", "shop", 1).replace("ledger", "orders")
         refused = run(None, f"{ENVIRONMENT}; ! {restore} 2>&1")
         require("--lost" in refused and "agent gone" not in refused, refused)

@@ -12,7 +12,7 @@ use crate::support::wait;
 
 impl Operator {
     async fn replay(&mut self, heading: &str) {
-        let pages = [PAGE, include_str!("../../../../docs/backups/restoring.md")].concat();
+        let pages = [PAGE, include_str!("../../../../docs/recover/runbook.md")].concat();
         let (_, section) = pages.split_once(&format!("# {heading}\n")).unwrap();
         for line in section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap().lines() {
             // A local master has no configuration file.
@@ -98,7 +98,7 @@ async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_clu
         .unwrap();
     it.dev.cluster.terminate(&[1, 2].map(Member::Master), &[Signal::KILL]).await.unwrap();
     it.replay("Most masters are lost").await;
-    it.replay("Finish").await;
+    it.replay("Finish a restore").await;
     it.run("backup scan db");
     assert_eq!(it.json("backup list db").as_array().unwrap().len(), 1);
     assert_eq!(it.starts(), [""; 0]);
