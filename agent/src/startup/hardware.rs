@@ -1,5 +1,9 @@
 //! Follows the CPUs, memory and disk that the agent detects. Masters need the declared resources to
 //! contain all reservations, so an agent that has less declares the rest as its *shortfall*.
+//!
+//! The listed total thus includes the shortfall, but no new work is placed on it. Tasks start in
+//! the order of their launches while they fit the CPUs and memory, and a smaller disk stops no
+//! task.
 
 use agent_protocol::message::AgentInfo;
 use resources::operation::conversion::declared_form;

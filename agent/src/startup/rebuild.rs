@@ -1,6 +1,9 @@
 //! Replaces a corrupt or missing checkpoint with one that is built from the masters' record of the
 //! agent. It changes no volume. The usual start follows, which stops the executors that the new
 //! checkpoint lacks and recognises the directories (`agent/storage/src/volumes/rebuilt.rs`).
+//!
+//! The old file stays as `meta/agent.redb.damaged-N`, and an interrupted rebuild can be repeated.
+//! After a power cut, the masters refuse until the agent's old session has timed out.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -1,5 +1,8 @@
 //! Tests whether a disk accepts writes, and tells a failed disk from one that is full or missing,
 //! is mounted read-only, denies access, or lacks a feature.
+//!
+//! A file system without `O_TMPFILE`, such as NFS, gets no test write. It counts as failed only if
+//! the kernel has made it read-only, or if its root cannot be opened and synced.
 
 use std::fs::File;
 use std::io::{self, Write as _};

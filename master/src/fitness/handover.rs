@@ -2,6 +2,10 @@
 //!
 //! A master that has handed over is no successor for ten minutes, so leadership cannot circle even
 //! if the fault follows it. A master that leads again waits twice as long before its next attempt.
+//!
+//! The leader hands over to a fit spare if its key, certificate or clock is wrong, or if most
+//! sampled agents reach another master but not this one. In the second case the delay starts again
+//! whenever the leader gains agents or its probes run late, because both indicate load.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,6 +3,16 @@
 //! A master's reserve is its journal, whose blocks no other file can take. While the database
 //! cannot be written (see `adapter/env/deferring.rs`), at least one segment is left for votes and
 //! entries. So that it lasts, the leader adds no data once a commit depends on a full disk.
+//!
+//! The reserve has room for 4 to 8 MiB of entries. A full follower falls behind once it is used up,
+//! and catches up later. A copy-on-write file system needs space even to overwrite the journal, so
+//! it has no reserve. One that reports the lack of space only at a sync, such as NFS, has lost
+//! writes by then, and the node stops.
+//!
+//! Calls that add data include `GROW_VOLUME`, a service's growth, restart or replacement, new
+//! moves, backups and restores, and new ACLs, quotas, weights, settings, secrets, teams, principals
+//! and agents' tokens. Running jobs, scheduled backups, drains, resubscriptions and the reports of
+//! agents go on. A retry with the idempotency key of an accepted call still gets its response.
 
 use std::collections::BTreeSet;
 use std::fmt;

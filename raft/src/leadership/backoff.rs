@@ -1,6 +1,10 @@
 //! Decides whether this node may start an election. A new election aborts the previous one, so on
 //! slow disks a fixed timeout would never elect anybody. Each term without a commit therefore
 //! lengthens the wait, and the first commit ends that.
+//!
+//! After a vote, a node waits at least three times as long as its last sync, up to 9 s. Further
+//! terms without a commit add 2, 6 and then 14 election timeouts. A restarted follower first waits
+//! for its leader for one lease, which is 550 ms by default, before it votes for another.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,5 +1,9 @@
 //! Measures the gaps between a leader's messages, and derives how long a silence must last before
 //! it suggests a failure. Stalls of the network, of the leader and of this node all show as gaps.
+//!
+//! The election timeout grows by four times the larger of two delays: a round trip plus the 99th
+//! percentile of this node's fsync time, and the worst recent lateness of a heartbeat. For example,
+//! a round trip of 5 ms and fsyncs of 15 ms raise it from 300 to 380 ms.
 
 use std::time::Duration;
 

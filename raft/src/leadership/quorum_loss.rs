@@ -5,6 +5,8 @@
 //!
 //! The library's `quorum_loss_probe_interval` begins as soon as the lease ends, so a short pause of
 //! a healthy leader would cost an election.
+//!
+//! The silence starts after four election timeouts without a quorum, and lasts as long.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

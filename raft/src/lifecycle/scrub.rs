@@ -5,6 +5,10 @@
 //! the node. Transfers and replication report what they find, and a periodic scrub reads the rest.
 //!
 //! On a full disk, a large snapshot is also replaced once the state has become small.
+//!
+//! Three things are verified only at startup: the journal, the cached end of the log, and entries
+//! that release 0.6.0 or earlier wrote, which have no checksum. A page on which either database
+//! fails ends the node.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Reports an unfinished restore and the masters' alarms. An alarm records an event, so it is a
 //! note. Whatever still needs an operator has a finding of its own.
+//!
+//! The masters list an alarm about an agent's differences until that agent is in sync. Alarms from
+//! before they recorded times stay listed until the upgrade is finished.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,9 @@
 //! Compares the masters' settings. If they differ, a failover changes how the cluster behaves.
 //! Also names the hosts that do not use the shared settings yet.
+//!
+//! Files are compared by a digest of their meaning: the ACLs' rules, the principals' names, or the
+//! hosts of a whitelist. Masters that are too old to report their settings, or that deny the caller
+//! `view_flags`, are skipped without a finding. Agents are not compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 

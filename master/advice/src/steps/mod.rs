@@ -5,6 +5,11 @@
 //! A step that gives up a copy also needs a source for the data and room for it. It names its agent
 //! and backup, and the leader runs it only while it is advised.
 //!
+//! Some steps wait. An empty start is not advised while the host has reported a disk with another
+//! agent's volumes, and beside an old copy it is a manual step. `recover` and `replace` wait for
+//! the end of a restore of the masters. An old copy's removal waits until its instance has been
+//! ready on the new volumes.
+//!
 //! - `instances.rs`: instances that cannot start, and their agents' disks
 //! - `service.rs`: the steps against each reason of an instance
 //! - `rescue.rs`: the ways to start an instance without its volumes

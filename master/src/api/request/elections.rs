@@ -1,5 +1,10 @@
 //! `GET /api/v1/elections`. The causes are replicated. Each process measures its own gaps, and
 //! hears from a leader which fault made it give way.
+//!
+//! An election is planned only if the old leader logged its intent first. A crash between the
+//! faults of a drill is therefore unplanned, and so is the stop of a leader that has already lost
+//! its quorum. The gaps and the stalls are kept in memory. A gap is longer on a master that was cut
+//! off, and is unknown for an election from before this master's start.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

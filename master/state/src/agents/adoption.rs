@@ -1,6 +1,10 @@
 //! Takes back an agent that was marked gone, at an operator's request. It gets its id and confirmed
 //! resources again, and then registers like an agent that was shut down. Its tasks and operations
 //! stay ended, and its leases and purges are dropped.
+//!
+//! A returning volume never replaces a newer one. It stays in the trash if another agent has got a
+//! volume with its role and id since, even if that agent is gone too. One that was in the trash
+//! stays there for at least another day. An adoption is refused during a restore of the masters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

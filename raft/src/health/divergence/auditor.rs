@@ -1,5 +1,8 @@
 //! The leader's side of divergence detection: picks an index, collects all members' digests and
 //! notifies those that differ.
+//!
+//! A master hashes each full block of settled operations only once after it has loaded its state,
+//! so a comparison does not find later damage to their copy in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,18 @@
 //! Decides from periodic samples which stages are stalled, when a leader looks for a successor, and
 //! when a node leaves an election to the others. Pure.
+//!
+//! A stage is *stalled* once it has had work for its limit without progress, and *stuck* after 5 s.
+//! The limit is two election timeouts and 900 ms, and at least 1.5 s. Replication gets 1 s more for
+//! each uncommitted megabyte. A follower's catching up gets 5 s, and so do `apply`, the event loop
+//! and the listener while the process computes.
+//!
+//! A stalled leader gives way if a voter passes each stage of a trial in a quarter of the time that
+//! the stall has lasted, so it stays if its followers are just as slow. To replace a stalled
+//! thread, the voter also gets the time of three of the leader's syncs. Commits do not end a stall
+//! of the public port, because older connections may still write.
+//!
+//! A node that is stalled, or has just given way, lets the others campaign for about 2 s first. A
+//! transfer avoids it unless an operator names it, and it then gives way again.
 
 use std::time::Duration;
 

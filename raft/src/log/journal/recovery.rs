@@ -3,6 +3,9 @@
 //! A group is written only after the previous one was synced. Bytes after the last intact group are
 //! therefore a torn write that was never acknowledged, and are dropped. A group that is missing
 //! before an intact group or a seal was acknowledged, so its loss is reported as corruption.
+//!
+//! Damage to the last group looks like a torn write if the power failed within a second of it,
+//! because the watermark may not have been synced by then.
 
 use bytes::Bytes;
 

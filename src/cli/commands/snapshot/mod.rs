@@ -1,6 +1,9 @@
 //! `holdfast snapshot save|keys|inspect|verify|restore`: the masters' backups. Only `save`, `keys`
 //! and `inspect --agents` need a running cluster.
 //!
+//! A master holds the backup in memory while it sends it, so `save` works on a full disk. If the
+//! state is too new for this release to read, `save` and `verify` check only the checksums.
+//!
 //! - `restore.rs`: restores one master
 //! - `choice.rs`: finds the backup to restore
 //! - `plan.rs`: the steps that a restore shares with its rehearsal

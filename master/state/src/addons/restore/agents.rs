@@ -1,4 +1,10 @@
 //! An agent's first registration with restored masters, and its reconciliation.
+//!
+//! A reconciliation fails all pending orders of an agent that has one which would destroy, shrink
+//! or launch on a volume. A running move continues only if neither of its agents has changed. A
+//! restore also fails an instance's restore, withdraws a service's permission to shrink volumes,
+//! and restarts the timers of leases. An open choice of `service recover --keep` must be made
+//! again, unless the instance has started on the kept copy.
 
 use agent_protocol::copy::{Contents, Fill};
 use agent_protocol::message::Registration;

@@ -1,5 +1,11 @@
 //! The stamps or an operator choose the current copy of a volume, and an operator finishes the
 //! restore. No decision destroys a copy at once, so a wrong one can be undone from the trash.
+//!
+//! The advice may be to keep an incomplete copy, because a complete one from before a move can be
+//! older than the service's last backup. The instance is then restored after the finish. A `service
+//! replace` gives up only the copies that the masters know, so one that an agent brings later needs
+//! a choice and another `replace`. If the trash destroys a given-up copy of a plain volume, its
+//! disk stays reserved.
 
 use std::slice;
 use std::sync::Arc;

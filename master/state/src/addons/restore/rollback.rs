@@ -4,6 +4,10 @@
 //! holds apply only to the agents that are ahead. No new incarnation starts, because that would end
 //! all jobs and tokens. An operator who reconciles such an agent confirms the claim, and the
 //! restore then goes on like one from a backup.
+//!
+//! A new leader holds its deletions until all present agents have registered or timed out, so the
+//! evidence arrives first. A lost change that concerned no agent's resources, such as a quota,
+//! leaves no evidence. Unlike after a restore from a backup, teams and tokens stay valid.
 
 use std::fmt;
 

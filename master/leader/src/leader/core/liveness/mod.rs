@@ -4,6 +4,11 @@
 //! The deadline is replicated, so the next leader continues it. The state here is soft and derives
 //! from the replicated state, the sessions and the time.
 //!
+//! With `--agent-timeout-spans-elections`, an agent that fell silent less than two ping timeouts
+//! before a change of leader gets one whole timeout from the election. Without the flag, or until
+//! half of the agents have found the new leader, it gets `--agent-reregister-timeout`. An agent
+//! that was already disconnected for a ping timeout keeps its earlier deadline.
+//!
 //! - `timers.rs`: per-agent timers, ordered by time
 //! - `removal_limit.rs`: limits how many agents are marked unreachable
 
