@@ -31,7 +31,7 @@ impl Rig {
     }
 
     /// Also checks that the catalog, which has seen other states, plans like a new one.
-    pub(super) fn plan(&mut self, text: &str) -> Result<desired::Plan, String> {
+    fn plan_file(&mut self, text: &str) -> Result<desired::FilePlan, String> {
         let (items, world) = (parse(text).map_err(|it| it.to_string())?, &self.world);
         let context = desired::Context {
             principal: world.principal.as_ref(),
@@ -47,6 +47,11 @@ impl Rig {
             let lines = plan.refusals.iter().map(|(item, refusal)| format!("{item} {refusal}"));
             return Err(Vec::from_iter(lines).join("\n"));
         }
+        Ok(plan)
+    }
+
+    pub(super) fn plan(&mut self, text: &str) -> Result<desired::Plan, String> {
+        let plan = self.plan_file(text)?;
         let mut whole = desired::Plan::join(plan.generation, &plan.items);
         whole.declaration.report.awaited = plan.awaited;
         Ok(whole)
@@ -281,6 +286,29 @@ fn a_plan_is_divided_only_if_it_exceeds_one_transaction() {
         let plan = desired::FilePlan { items, ..Default::default() };
         assert_eq!(Vec::from_iter(plan.batches().iter().map(Vec::len)), sizes);
     }
+}
+
+#[test]
+fn drift_is_refused_until_the_upgrade_from_level_16_is_finished() {
+    for (level, is_refused) in [(16, true), (17, false)] {
+        for keys in ["size: 96, attributes: {rack: b}", "size: 64, agent: nowhere"] {
+            let mut rig =
+                Rig { world: World::at_level(level, &["rack:a", "rack:b"]), ..Rig::new() };
+            rig.check(&volume("size: 64, attributes: {rack: a}"), "Created");
+            assert_eq!(rig.plan(&volume(keys)).is_err(), is_refused, "level {level}: {keys}");
+        }
+    }
+}
+
+#[test]
+fn level_16_stores_the_results_of_unchanged_items() {
+    let mut rig = Rig::new();
+    rig.check(&volume("size: 64"), "Created");
+    let plan = rig.plan_file(&(volume("size: 64") + &reservation("resources: {cpus: 1}"))).unwrap();
+    let stored = plan.results_to_store(16).unwrap();
+    assert_eq!(stored, desired::Plan::join(0, &plan.items).declaration.report.items);
+    assert_eq!([stored.len(), plan.batches()[0].len()], [2, 1]);
+    assert_eq!(plan.results_to_store(17), None);
 }
 
 #[test]

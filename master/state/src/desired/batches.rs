@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::planner::Planner;
-use super::{Catalog, Context, FilePlan, Item, ItemName, ItemPlan, ItemReport};
+use super::{Catalog, Context, FilePlan, Item, ItemName, ItemPlan, ItemReport, Plan};
 use crate::State;
+use crate::command::level;
 use crate::command::limits::{COMMAND_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::values::encoded_bytes;
 
@@ -35,6 +36,17 @@ impl FilePlan {
         }
         batches.push(open);
         batches
+    }
+
+    /// Returns the results of all items, if the log entry must hold the unchanged ones too: a
+    /// leader of release 0.5.0 answers a repeated key from the stored results alone. That release
+    /// takes no file that exceeds one entry.
+    #[must_use]
+    pub fn results_to_store(&self, level: u32) -> Option<Vec<ItemReport>> {
+        let is_needed = level < level::PLACEMENTS
+            && self.batches().len() == 1
+            && encoded_bytes(&self.items) <= BATCH_BYTES_MAX;
+        is_needed.then(|| Plan::join(self.generation, &self.items).declaration.report.items)
     }
 }
 

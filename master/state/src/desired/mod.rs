@@ -1,4 +1,4 @@
-//! The desired state of volumes and reservations (see docs/start/reservations.md).
+//! The desired state of volumes and reservations (see docs/volumes/declaring.md).
 //!
 //! The leader plans a file on a snapshot, authorizes the resulting operations, and proposes them.
 //! Only this file and `failures.rs` are part of `apply`, so the planner can change without a

@@ -130,7 +130,11 @@ impl<'a> Planner<'a> {
         report: &mut ItemReport,
     ) -> Result<(), Refusal> {
         let home = self.home(item, parent)?;
-        let drift = home.as_ref().and_then(|it| self.drift(item, it, parent));
+        let mut drift = home.as_ref().and_then(|it| self.drift(item, it, parent));
+        // Release 0.5.0 refuses any drift, and its pipelines rely on the exit code.
+        if let Some(refusal) = drift.take_if(|_| self.draft.level < level::PLACEMENTS) {
+            return Err(refusal);
+        }
         let (site, parts) = if let Some(Home { site, parts }) = home {
             (site, parts)
         } else if let Some(site) = self.new_site(item, parent, report)? {

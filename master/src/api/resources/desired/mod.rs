@@ -335,6 +335,9 @@ impl Call<'_> {
             let Plan { operations, mut declaration } =
                 Plan::join(plan.generation + number as u64, batch.iter().copied());
             declaration.file = self.digest;
+            if let Some(results) = plan.results_to_store(app.handle.level()) {
+                declaration.report.items = results;
+            }
             if batches.len() > 1 {
                 let agents: BTreeSet<AgentId> = operations.iter().map(|it| it.0.clone()).collect();
                 for agent_id in &agents {
