@@ -13,7 +13,7 @@
 //! - `agent_gc.rs`, `reclaimer.rs`: periodic cleanup of agents and resources
 //! - `disk_faults.rs`: tells frameworks of the failed disks of their tasks
 //! - `refusals.rs`: counts and reports the refused operations of frameworks
-//! - `partial_registrations.rs`: repeats registrations after the feature level has risen
+//! - `partial_registrations.rs`: repeats registrations that could not be stored whole
 //! - `order_batches.rs`: splits orders into messages
 //! - `counters.rs`: counters for metrics
 #![deny(

@@ -1,18 +1,38 @@
-//! Makes an agent register again once the feature level has risen, if the old level could not store
-//! all of its registration. A session may otherwise last for months.
+//! Makes an agent register again once all of its registration can be stored: after the feature
+//! level has risen, or after it has failed the orders that exceed its smaller machine. A session
+//! may otherwise last for months.
 
 use std::collections::BTreeMap;
 
 use agent_protocol::message::AgentMessage;
+use resources::types::id::{AgentId, Seq};
 
 use super::sessions::Sessions;
 use crate::leader::types::event::{Action, SessionId};
 use crate::state::State;
+use crate::state::agents::reconcile::overbooked;
 use crate::state::command::level;
 
-/// The level at which each such session registered. A tick drops the sessions that have closed.
+/// What each such session waits for. A tick drops the sessions that have closed.
 #[derive(Debug, Default)]
-pub(super) struct PartialRegistrations(BTreeMap<SessionId, u32>);
+pub(super) struct PartialRegistrations(BTreeMap<SessionId, Awaited>);
+
+#[derive(Debug)]
+enum Awaited {
+    LevelAbove(u32),
+    Confirmation(AgentId, Seq),
+}
+
+impl Awaited {
+    fn has_happened(&self, state: &State) -> bool {
+        match self {
+            Self::LevelAbove(level) => state.level() > *level,
+            Self::Confirmation(id, seq) => {
+                state.agent(id).is_some_and(|agent| agent.confirmed_seq >= *seq)
+            }
+        }
+    }
+}
 
 impl PartialRegistrations {
     pub(super) fn observe(
@@ -33,15 +53,20 @@ impl PartialRegistrations {
             && !registration.copies.is_empty();
         let loses_uids = active < level::VOLUME_RECORDS
             && registration.copies.iter().any(|it| it.stamp.uid.is_some());
-        if (loses_disks || loses_shortfall || loses_stamps || loses_uids) && sessions.is_open(id) {
-            self.0.insert(id, active);
+        if !sessions.is_open(id) {
+            return;
+        }
+        if let Some(agent) = overbooked(state, registration) {
+            self.0.insert(id, Awaited::Confirmation(agent.id.clone(), agent.last_issued()));
+        } else if loses_disks || loses_shortfall || loses_stamps || loses_uids {
+            self.0.insert(id, Awaited::LevelAbove(active));
         }
     }
 
     pub(super) fn tick(&mut self, state: &State, sessions: &mut Sessions) -> Vec<Action> {
         let mut actions = Vec::new();
-        self.0.retain(|&id, level| {
-            if *level < state.level() && sessions.is_open(id) {
+        self.0.retain(|&id, awaited| {
+            if awaited.has_happened(state) && sessions.is_open(id) {
                 sessions.on_closed(id);
                 actions.push(Action::Close(id));
             }

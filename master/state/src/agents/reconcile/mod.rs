@@ -178,6 +178,33 @@ pub fn with_compatible_digest(
     })
 }
 
+/// Returns the agent of a registration if its machine has shrunk below its pending orders, and the
+/// feature level cannot fail those orders in the log yet.
+#[must_use]
+pub fn overbooked<'a>(state: &'a State, registration: &Registration) -> Option<&'a Agent> {
+    let known = state.agent_by_checkpoint(&registration.checkpoint_id).filter(|known| {
+        state.level() < level::HARDWARE_CHANGES
+            && !known.pending.is_empty()
+            && registration.agent_id.is_some()
+            && registration.applied_seq == known.confirmed_seq
+    })?;
+    let base = declared_resources(registration);
+    let confirmed = apply_checkpointed(&base, &known.confirmed().checkpointed()).ok()?;
+    let is_overbooked = base != *known.base
+        && confirmed.has_digest(registration.resources_digest)
+        && !known.clone().refold(confirmed, &[]).is_empty();
+    is_overbooked.then_some(known)
+}
+
+/// Lets an [`overbooked`] agent register with its earlier resources. It then receives its orders
+/// and fails those that do not fit, which masters of every release can record.
+pub fn defer_shrinking(state: &State, registration: &mut Registration) {
+    if let Some(known) = overbooked(state, registration) {
+        registration.info.resources.clone_from(&known.info.resources);
+        registration.resources_digest = known.confirmed().reported_digest();
+    }
+}
+
 fn check_cluster(state: &State, registration: &Registration) -> Option<RegistrationRefusal> {
     let Some(ours) = state.cluster_id() else { return Some(RegistrationRefusal::NoCluster) };
     if let Some(machine) = state.machine_down(&registration.info) {

@@ -17,7 +17,7 @@ use crate::hooks;
 use crate::leader::core::RETRY_AFTER;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
 use crate::state::agents::reconcile::{
-    Comparison, compare, pack_unavailable, with_compatible_digest,
+    Comparison, compare, defer_shrinking, pack_unavailable, with_compatible_digest,
 };
 use crate::state::codec::encoded_bytes;
 use crate::state::command::rejection::Rejection;
@@ -69,6 +69,7 @@ impl Sessions {
             return self.reject(id, reason.to_owned(), RetryAdvice::LATER);
         }
         normalize_disks(state, &mut registration);
+        defer_shrinking(state, &mut registration);
         let peer = Peer::new(&registration);
         let mut actions = match self.resolve_duplicate(state, id, &peer, now) {
             ControlFlow::Break(actions) => return actions,
