@@ -160,6 +160,7 @@ impl Builder {
         let text = "With `stale`, any master responds from its local state.";
         self.parameter("query", "consistency", choice(&["linearizable", "stale"]), text)
             .header(200, "Holdfast-Applied-Index", "The last log entry in a stale read.")
+            .header(200, "Holdfast-Cursor", "The cursor of the events that follow a stale read.")
             .header(200, "Holdfast-Age-Ms", "The time since a stale read was known to be current.")
     }
 

@@ -132,6 +132,15 @@ impl History {
         self.oldest_cursor = Some(oldest);
     }
 
+    /// Returns the cursor after all events of an applied entry.
+    #[must_use]
+    pub fn end_of(&self, entry: LogIndex) -> EventCursor {
+        // Raft's own entries leave the state alone, so they share the preceding fingerprint.
+        let end = self.fingerprints.partition_point(|(index, _)| *index <= entry);
+        let fingerprint = end.checked_sub(1).and_then(|last| self.fingerprints[last].1);
+        EventCursor { fingerprint, ..EventCursor::plain(entry) }
+    }
+
     /// Checks a client's cursor, and returns it with its fingerprint.
     ///
     /// # Errors
@@ -141,10 +150,7 @@ impl History {
         cursor: EventCursor,
         applied: LogIndex,
     ) -> Result<EventCursor, CursorRefusal> {
-        // Raft's own entries leave the state alone, so they share the preceding fingerprint.
-        let end = self.fingerprints.partition_point(|(index, _)| *index <= cursor.index);
-        let fingerprint = end.checked_sub(1).and_then(|last| self.fingerprints[last].1);
-        let resolved = EventCursor { fingerprint, ..cursor };
+        let resolved = EventCursor { number: cursor.number, ..self.end_of(cursor.index) };
         let oldest = self.oldest_cursor.unwrap_or(EventCursor::plain(applied));
         if resolved < oldest || cursor.index > applied {
             Err(CursorRefusal::Outside(oldest.index, applied))

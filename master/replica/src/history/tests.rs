@@ -114,6 +114,8 @@ fn rollback_refuses_only_the_cursors_of_lost_entries() {
     assert_eq!(resolve(&copy, &lost), Err(CursorRefusal::OtherHistory));
     assert_eq!(resolve(&copy, &shared).unwrap(), shared);
     assert_eq!(resolve(&copy, &current).unwrap(), current);
+    let of_reads = [2, 3].map(|index| copy.history().end_of(LogIndex(index)).to_string());
+    assert_eq!(of_reads, [shared, current]);
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The headers of a stale read. `Holdfast-Applied-Index` is the last entry in the state that was
-//! read. `Holdfast-Age-Ms` is the time since this master last knew it was up to date, and is absent
-//! if it has seen no leader since it started. `Holdfast-Restore` marks any read of restored masters
-//! that may lack what is newer than their backup.
+//! read, and `Holdfast-Cursor` is the event cursor after that entry, which unlike an index stays
+//! unambiguous after a restore. `Holdfast-Age-Ms` is the time since this master last knew it was up
+//! to date, and is absent if it has seen no leader since it started. `Holdfast-Restore` marks any
+//! read of restored masters that may lack what is newer than their backup.
 
 use axum::response::Response;
 use http::{HeaderName, HeaderValue};
@@ -10,6 +11,7 @@ use resources::types::id::LogIndex;
 use crate::leader::{Consistency, Handle};
 
 const APPLIED_INDEX: HeaderName = HeaderName::from_static("holdfast-applied-index");
+const CURSOR: HeaderName = HeaderName::from_static("holdfast-cursor");
 const AGE_MS: HeaderName = HeaderName::from_static("holdfast-age-ms");
 const RESTORE: HeaderName = HeaderName::from_static("holdfast-restore");
 
@@ -25,6 +27,8 @@ pub(crate) fn add_headers(
     }
     let headers = response.headers_mut();
     headers.insert(APPLIED_INDEX, HeaderValue::from(applied.0));
+    let cursor = HeaderValue::try_from(handle.cursor_after(applied).to_string());
+    headers.insert(CURSOR, cursor.expect("a cursor has only letters, digits and hyphens"));
     if let Some(age) = handle.status().staleness {
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         headers.insert(AGE_MS, HeaderValue::from(age));

@@ -28,7 +28,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Flags of `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Start after this event cursor (57-3) or log index (57) [default: now]
+    /// Start after this event cursor (57-3) or log index (57). After a restore of the masters, an
+    /// index is refused; use the header Holdfast-Cursor of a stale read [default: now]
     #[arg(long, value_name = "INDEX", default_value = NOW, hide_default_value = true)]
     after: String,
     /// Print the flat JSON lines of GET /api/v1/events

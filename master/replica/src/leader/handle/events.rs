@@ -61,6 +61,11 @@ impl Handle {
         self.shared.node.read_at(|applied, replica| replica.history().resolve(cursor, applied))
     }
 
+    /// Returns the cursor from which a client follows the state that it has read at `applied`.
+    pub fn cursor_after(&self, applied: LogIndex) -> EventCursor {
+        self.shared.node.read_at(|_, replica| replica.history().end_of(applied))
+    }
+
     /// Returns the most recent events, oldest first.
     pub fn recent_events(&self, count: usize) -> Vec<EventRecord> {
         self.shared.node.read_at(|_, replica| {
