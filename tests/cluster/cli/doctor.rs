@@ -135,10 +135,12 @@ async fn the_advised_commands_end_the_findings() {
     let is_refused = |line: &str| {
         let text = String::from_utf8(run(&dev, line).stderr).unwrap();
         assert!(text.contains("not advised"), "{line}: {text}");
+        text
     };
     let replace = format!("service replace db-0 --lost {home}");
     is_refused(&replace);
-    is_refused(&format!("agent gone {home} --lost --yes"));
+    let text = is_refused(&format!("agent gone {home} --lost --yes"));
+    assert!(text.contains("has the only copy of a volume"), "{text}");
     let has_volume =
         |it: &usize| dev.work_dir(*it).join("volumes/roles/ads").join(&second).exists();
     let lost = (0..2).find(has_volume).unwrap();

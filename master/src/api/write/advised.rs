@@ -6,6 +6,7 @@ use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
 use crate::leader::Consistency;
+use crate::state::State;
 use crate::state::command::CommandKind;
 
 /// Refuses an authorized command that has the parameter, unless `doctor` would advise it now.
@@ -31,7 +32,15 @@ pub(crate) async fn check_advised(
     let facts = app.facts(request, &view);
     match Adviser::new(&facts, view.state.services()).advises(kind, lost) {
         Some(true) => Ok(()),
-        Some(false) => Err(ApiError::NotAdvised),
+        Some(false) => Err(ApiError::NotAdvised { cause: only_copies(&view.state, kind) }),
         None => Err(ApiError::bad_request("This request does not take 'lost'")),
     }
+}
+
+/// Explains that the removal of an agent would give up data, in which case waiting does not help.
+fn only_copies(state: &State, kind: &CommandKind) -> Option<String> {
+    let CommandKind::MarkGone { agent_id } = kind else { return None };
+    let count = state.only_copies(state.agent(agent_id)?).len();
+    let volumes = if count == 1 { "a volume".to_owned() } else { format!("{count} volumes") };
+    (count > 0).then(|| format!("agent {agent_id} has the only copy of {volumes}"))
 }

@@ -74,7 +74,7 @@ impl ApiError {
             | Self::Forbidden(_)
             | Self::NotFound(_)
             | Self::Gone(_)
-            | Self::NotAdvised
+            | Self::NotAdvised { .. }
             | Self::MethodNotAllowed { .. }
             | Self::NotAcceptable
             | Self::UnsupportedMediaType

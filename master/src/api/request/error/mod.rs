@@ -65,7 +65,9 @@ pub(crate) enum ApiError {
     /// The requested data is no longer retained.
     Gone(String),
     /// The request has the parameter `lost`, and is not among the leader's current steps.
-    NotAdvised,
+    NotAdvised {
+        cause: Option<String>,
+    },
     MethodNotAllowed {
         allowed: &'static [Method],
         received: Method,
@@ -247,7 +249,7 @@ impl ApiError {
             | Self::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             Self::OutcomeUnknown { .. } | Self::NotSettled { .. } => StatusCode::GATEWAY_TIMEOUT,
-            Self::AgentFailed { .. } | Self::NotAdvised => StatusCode::CONFLICT,
+            Self::AgentFailed { .. } | Self::NotAdvised { .. } => StatusCode::CONFLICT,
             Self::Rejected(rejected) => rejected.status(),
             Self::InTransaction { failure, .. } => failure.status(),
             Self::Membership(error) => membership_status(error),
@@ -270,7 +272,7 @@ impl ApiError {
             | Self::NotFound(_)
             | Self::Refused { .. }
             | Self::Gone(_)
-            | Self::NotAdvised
+            | Self::NotAdvised { .. }
             | Self::MethodNotAllowed { .. }
             | Self::NotAcceptable
             | Self::UnsupportedMediaType
@@ -342,7 +344,7 @@ impl ApiError {
             | Self::NotFound(_)
             | Self::Refused { .. }
             | Self::Gone(_)
-            | Self::NotAdvised
+            | Self::NotAdvised { .. }
             | Self::NotAcceptable
             | Self::UnsupportedMediaType
             | Self::TooLarge { .. }

@@ -50,7 +50,10 @@ impl ApiError {
             Self::Redirect { .. } => String::new(),
             Self::NoLeader => "No leader elected".to_owned(),
             Self::NotForwarded(why) => format!("Cannot forward the request to the leader {why}"),
-            Self::NotAdvised => {
+            Self::NotAdvised { cause: Some(cause) } => {
+                format!("Nothing was changed: this step is not advised while {cause}")
+            }
+            Self::NotAdvised { cause: None } => {
                 "Nothing was changed: this step is not advised yet, or no longer is".to_owned()
             }
             Self::DiskFull => {
@@ -108,7 +111,7 @@ impl ApiError {
             Self::TooLarge { .. } | Self::OverLimit(_) => "Split the request",
             Self::NotImplemented(_) => "Use a version that serves it; nothing was done",
             Self::Redirect { .. } => "Send the request to the URL in the Location header",
-            Self::NotAdvised => "Run `holdfast doctor` for the current steps",
+            Self::NotAdvised { .. } => "Run `holdfast doctor` for the current steps",
             Self::NoLeader => "Try again; the masters are electing a leader",
             Self::NotForwarded(_) => "Try again, or at another master; nothing was done",
             Self::Stalled(_) => "Try again, and run `holdfast doctor`; nothing was done",
