@@ -51,10 +51,10 @@ use watch::Watch;
 const WITHOUT_CLUSTER: [&str; 7] =
     ["context", "init", "join", "recover", "man", "completion", "help"];
 
-/// Run stateful services, and manage reservations and persistent volumes
+/// Manage reservations and persistent volumes on a highly available cluster
 #[derive(Debug, Parser)]
 #[command(name = "holdfast", bin_name = "holdfast", version, disable_help_subcommand = true)]
-#[command(after_help = "Example: holdfast service apply -f cache.yaml --wait")]
+#[command(after_help = "Example: holdfast apply -f volumes.yaml --wait")]
 struct Cli {
     #[command(flatten)]
     target: Target,

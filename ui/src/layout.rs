@@ -18,9 +18,9 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       connect-src 'self'";
 
 const NAVIGATION: [(&str, &[&str]); 4] = [
-    ("Workloads", &["Overview", "Services", "Tasks", "Frameworks"]),
-    ("Resources", &["Volumes", "Reservations", "Roles"]),
+    ("Resources", &["Overview", "Volumes", "Reservations", "Roles"]),
     ("Cluster", &["Agents", "Masters"]),
+    ("Workloads", &["Frameworks", "Tasks", "Services"]),
     ("History", &["Operations", "Audit"]),
 ];
 

@@ -218,7 +218,7 @@ test("a service is restarted and scaled, and a pending instance is explained", a
 const cart = () => cli("service", "inspect", "cart");
 const cartIsReady = () => until("cart is ready", async () => (await cart()).state === "ready");
 
-test("the overview leads with the viewer's services, those with problems first", async () => {
+test("the overview leads with volumes, and ends with the viewer's services", async () => {
   const [to, key] = [join(root, "cluster/backups"), join(root, "key")];
   writeFileSync(key, seedRepository(join(to, "cart/cart-0")));
   await cli("secret", "set", "key", "--role", "sales", "--from-file", key);
@@ -238,7 +238,7 @@ test("the overview leads with the viewer's services, those with problems first",
   await until("feed runs", async () => (await cli("service", "inspect", "feed")).ready === 2);
   await page.goto("/ui/");
   const headings = await page.locator("h2").allInnerTexts();
-  assert.deepEqual(headings.slice(0, 2), ["Services", "Needs attention"]);
+  assert.deepEqual([...headings.slice(0, 2), headings.at(-1)], ["Needs attention", "Volumes", "Services"]);
   assert.deepEqual(await column("Service"), ["feed", "cart"]);
   await team.goto("/ui/");
   assert.deepEqual(await column("Service", team), ["cart"]);

@@ -10,23 +10,23 @@ use crate::exit::Failure;
 
 /// The headings of `holdfast --help` with their commands, in the order shown.
 const GROUPS: [(&str, &[&str]); 9] = [
-    ("Run services", &["service", "secret", "backup", "task", "run"]),
     (
         "Reserve resources and manage volumes",
-        &["reservation", "volume", "move", "apply", "operation", "explain", "purge"],
+        &["apply", "reservation", "volume", "move", "operation", "explain", "purge"],
     ),
     (
         "Monitor and diagnose",
         &["status", "top", "doctor", "heal", "timer", "events", "audit", "debug"],
     ),
-    ("Share a cluster", &["principal", "team", "auth", "role", "quota", "weight", "framework"]),
+    ("Test failover and speed", &["drill", "bench"]),
+    ("Back up and recover the masters", &["snapshot", "restore", "recover"]),
     ("Set up a cluster", &["dev", "init", "token", "join", "ca", "import"]),
     (
         "Run masters and agents",
         &["master", "server", "agent", "settings", "upgrade", "maintenance", "stop-tasks"],
     ),
-    ("Back up and recover the masters", &["snapshot", "restore", "recover"]),
-    ("Test a cluster", &["drill", "bench"]),
+    ("Share a cluster", &["principal", "team", "auth", "role", "quota", "weight", "framework"]),
+    ("Run tasks and services", &["run", "task", "service", "secret", "backup"]),
     ("Use this command line", &["context", "completion", "man", "help"]),
 ];
 

@@ -71,7 +71,8 @@ fn help_command_prints_the_same_as_the_flag() {
         assert_eq!(stdout_of(&format!("help {name}")), stdout_of(&format!("{name} --help")));
     }
     assert_eq!(stdout_of("--context nowhere help bench"), stdout_of("bench --help"));
-    assert!(stdout_of("help").contains("<COMMAND>\n\nRun services:\n  service "));
+    let first = "<COMMAND>\n\nReserve resources and manage volumes:\n  apply ";
+    assert!(stdout_of("help").contains(first));
     for verb in ["apply", "restore", "recover"] {
         assert!(stdout_of(&format!("help {verb}")).contains(&format!("help service {verb}")));
     }

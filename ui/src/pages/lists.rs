@@ -64,7 +64,7 @@ pub(super) static VOLUMES: List<WithAbsence<VolumeRow>> = List {
     ],
     sort: "id",
     filters: &[("Protected", "state", "protected"), ("Trash", "state", "trash")],
-    empty: ("No volumes to show", "Choose Create volume, or declare volumes in a service."),
+    empty: ("No volumes to show", "Choose Create volume, or run “holdfast apply -f FILE”."),
     action: Some(Action::Create),
 };
 

@@ -1,9 +1,10 @@
-//! The start page: services, findings, capacity, failover, the largest roles and recent operations.
+//! The start page: findings, volumes, capacity, failover, the largest roles, recent operations
+//! and services.
 
 use schema::{AgentRow, Found, RoleRow, SearchKind, TaskRow, routes};
 
 use super::list::List;
-use super::lists::OPERATIONS;
+use super::lists::{OPERATIONS, VOLUMES};
 use super::{doctor, drills, masters, services};
 use crate::actions::Action;
 use crate::api::Error;
@@ -23,7 +24,7 @@ static SHARES: List<(RoleRow, AgentRow)> = List {
         ("Memory", "", |(it, all)| cell::share(&it.shares, "mem", all.mem)),
         ("Disk", "", |(it, all)| cell::share(&it.shares, "disk", all.disk)),
     ],
-    empty: ("No roles with resources to show", "Services and reservations set some aside."),
+    empty: ("No roles with resources to show", "Reservations set some aside."),
     ..List::BLANK
 };
 
@@ -40,6 +41,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     )?;
     let connected = cx.search::<AgentRow>(&[("connected", "true"), ("limit", "0")]).await?;
     let masters = Box::pin(masters::tile(cx)).await?;
+    let volumes = Box::pin(VOLUMES.related(cx, &[])).await?;
+    let volumes = volumes.unwrap_or_else(|| Section::new(VOLUMES.title, VOLUMES.plain(&[])));
     let sums = &agents.sums.unwrap_or_default();
     let [all, connected, tasks] = [agents.total, connected.total, tasks.total]
         .map(|it| format::number(it.unwrap_or(0) as f64));
@@ -57,12 +60,15 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     }
     let operations = operations.unwrap_or_else(|| Section::new("", OPERATIONS.plain(&[])));
     let mut page = Page::new("Overview")
-        .with(services)
         .section(attention, Body::Notices(findings))
+        .with(volumes)
         .section("Capacity", Body::Tiles(tiles))
         .with(drills.as_ref().map(drills::summary))
         .with(shares)
-        .with(Section { title: "Recent operations".to_owned(), ..operations });
-    page.buttons.push(Action::New.button(cx, &[], "").await);
+        .with(Section { title: "Recent operations".to_owned(), ..operations })
+        .with(services);
+    for action in [Action::Create, Action::New] {
+        page.buttons.push(action.button(cx, &[], "").await);
+    }
     Ok(page)
 }

@@ -106,17 +106,17 @@ pub(super) async fn list(cx: &Context) -> Result<Page, Error> {
     Ok(page.section("", SERVICES.local(cx, all, |it| json!(it.0))?))
 }
 
-/// Returns the services for the overview, those with problems first.
-pub(super) async fn summary(cx: &Context) -> Section {
+/// Returns the services for the overview, those with problems first, unless there are none.
+pub(super) async fn summary(cx: &Context) -> Option<Section> {
     let mut all = match cx.api.get(routes::list_services()).await {
         Ok(list) => list.services,
         // The rest of the overview may need no credentials.
         Err(error) if error.challenge.is_some() => {
             let notice = Notice::new("info", "Viewing services needs credentials");
             let notice = notice.link("Sign in", "/ui/services");
-            return Section::new("Services", Body::Notices(vec![notice]));
+            return Some(Section::new("Services", Body::Notices(vec![notice])));
         }
-        Err(error) => return Section::new("Services", Body::error(&error)),
+        Err(error) => return Some(Section::new("Services", Body::error(&error))),
     };
     all.sort_by_key(|it| match it.state {
         _ if it.stopped => 3,
@@ -126,12 +126,13 @@ pub(super) async fn summary(cx: &Context) -> Section {
     });
     let count = all.len();
     all.truncate(SUMMARY_ROWS);
-    // The findings below the table have the reasons.
+    // The findings on the same page have the reasons.
     for service in &mut all {
         service.reason = None;
     }
     let rows = measured(cx, all).await;
-    Section::new("Services", SERVICES.plain(&rows)).view_all(count, "/ui/services")
+    let section = Section::new("Services", SERVICES.plain(&rows));
+    (count > 0).then(|| section.view_all(count, "/ui/services"))
 }
 
 fn subpage(service: &str, title: &str) -> Page {
