@@ -8,8 +8,10 @@ import asyncio
 import base64
 import json
 import socket
+import threading
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, NoReturn, TypeVar
@@ -142,6 +144,24 @@ async def first_success(job: Callable[[str], Awaitable[T]], items: Iterable[str]
         raise (ConfigError if is_final else ConnectionError)("; ".join(map(str, errors)))
 
     return await race(*map(run, distinct))
+
+
+async def addresses_of(host: str | None) -> list[str]:
+    """Looks up a name on its own thread, because asyncio's pool ends with the main thread."""
+    result: Future[list[str]] = Future()
+
+    def look_up() -> None:
+        if not result.set_running_or_notify_cancel():
+            return
+        try:
+            found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        except (OSError, ValueError) as error:
+            result.set_exception(error)
+        else:
+            result.set_result([str(it[4][0]) for it in found[:ADDRESSES_MAX]])
+
+    threading.Thread(target=look_up, name="holdfast-lookup", daemon=True).start()
+    return await asyncio.wrap_future(result)
 
 
 class Leader:
@@ -356,10 +376,8 @@ class Leader:
         """Returns the last addresses and refreshes them, so no failover waits for a name server."""
 
         async def look_up() -> None:
-            loop, host = asyncio.get_running_loop(), urlsplit(f"//{master}").hostname
             with suppress(OSError):
-                found = await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-                self.addresses[master] = [str(it[4][0]) for it in found[:ADDRESSES_MAX]]
+                self.addresses[master] = await addresses_of(urlsplit(f"//{master}").hostname)
 
         if master not in self.lookups or self.lookups[master].done():
             self.lookups[master] = asyncio.create_task(look_up())

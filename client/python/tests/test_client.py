@@ -181,6 +181,11 @@ class Calls(unittest.TestCase):
             self.assertEqual(client.agents(), [1])
         self.assertEqual(third.calls[0].headers["Host"], name)
 
+    def test_a_call_needs_no_thread_pool(self) -> None:
+        # Python's pools refuse work once the main thread has returned.
+        self.enterContext(mock.patch.object(ThreadPoolExecutor, "submit", side_effect=RuntimeError))
+        self.assertEqual(self.client(self.master(answer(200, [1]))).agents(), [1])
+
     def test_a_later_term_interrupts_a_write_and_a_watch(self) -> None:
         def elect(call: Handler) -> None:
             new.term += 1
