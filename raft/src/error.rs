@@ -142,8 +142,9 @@ fn space_advice(path: &Path, error: &io::Error) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "master {id} is known to master {reported_by} with another data directory: its disk was wiped \
-     or replaced. Restore the old directory, or start a master with a new id, an empty directory \
-     and --join, and replace master {id} with it"
+     or replaced. Restore the old directory, or run `holdfast join` with a token from `holdfast \
+     token create --for master --replaces {id}`. In a cluster that is not self-managed, start a \
+     master with a new --id, an empty --work-dir, --join and --replaces {id}"
 )]
 pub struct Wiped {
     /// The node that was started.
@@ -283,7 +284,9 @@ pub enum FatalError {
     /// The cluster has committed a membership without this node.
     #[error(
         "master {id} was removed from the cluster, as master {reported_by} reports. To use this \
-         machine again, start a master with a new --id, an empty --work-dir and --join"
+         machine again, run `holdfast join` with a token from `holdfast token create --for \
+         master`. In a cluster that is not self-managed, start a master with a new --id, an empty \
+         --work-dir and --join"
     )]
     Removed {
         /// This node.

@@ -40,8 +40,9 @@ pub(crate) enum Mismatch {
     #[error("peer {0} was started with other initial members")]
     Peers(u64),
     #[error(
-        "the cluster was restored or recovered without peer {0} or without this master: start the \
-         master that was left out with an empty directory and --join"
+        "the cluster was restored or recovered without peer {0} or without this master: stop the \
+         master that was left out, and add its host again with `holdfast join` and a master's \
+         token, or with an empty directory and --join if the cluster is not self-managed"
     )]
     Lineage(u64),
     #[error(

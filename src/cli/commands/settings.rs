@@ -104,10 +104,11 @@ pub(crate) async fn run(
     if output.is_data() {
         return print_data(output, &json!({"changed": changed, "next": next}));
     }
+    let result = if changed { "settings stored" } else { "no shared setting has changed" };
     if next.is_empty() {
-        return print("settings stored; no running host needs a restart\n");
+        return print(&format!("{result}; no running host needs a restart\n"));
     }
-    print(&format!("settings stored\n\nNext:\n  {}\n", next.join("\n  ")))
+    print(&format!("{result}\n\nNext:\n  {}\n", next.join("\n  ")))
 }
 
 /// Returns whether the cluster has these values already, be it from `init`.

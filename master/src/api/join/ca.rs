@@ -128,7 +128,7 @@ fn awaited_agents(
         let reason = match reports.get(&agent.id) {
             Some((_, trust)) if wanted.is_met_by(trust) => return None,
             _ if !view.is_connected(&agent.id) => "it is not connected",
-            Some(_) => "it is updating its files; if that lasts, see its log",
+            Some(_) => "it has not confirmed its new files; if that lasts, check its host and log",
             None => "it has not reported; if that lasts, upgrade it, or let it join by token",
         };
         Some(entry("agent", &agent.id, &agent.info.hostname, reason))

@@ -161,6 +161,7 @@ impl Planner<'_> {
         let others = self.catalog.roomiest(first.clone(), Scalar::from_milli(0));
         let candidates = preferred().chain(others).chain(self.draft.agents());
         let chooser = self.chooser(item, false);
+        let mut obstacle = None;
         let closest = match chooser.choose(candidates, |it| self.check_fit(item, it, stack)) {
             Ok(found) => {
                 let attempt = |agent: &Agent| {
@@ -179,10 +180,15 @@ impl Planner<'_> {
             Err(Some((agent, Miss::Placement(unmet)))) => {
                 format!("; the closest, {}, {unmet}", agent.id)
             }
-            Err(Some((_, Miss::Refused(refusal)))) => format!("; at best, it {refusal}"),
+            Err(Some((_, Miss::Refused(refusal)))) => {
+                if let Refusal::Unfit(_, it) = &refusal {
+                    obstacle = Some(*it);
+                }
+                format!("; at best, it {refusal}")
+            }
         };
         let needs = amounts().map(|(name, it)| format!("{name} {}", amount(name, Some(it))));
-        Err(Refusal::NoAgent(Vec::from_iter(needs).join(", "), closest))
+        Err(Refusal::NoAgent(Vec::from_iter(needs).join(", "), closest, obstacle))
     }
 
     /// A connection is only preferred, because no agent has one right after a failover.

@@ -49,8 +49,9 @@ pub enum Refusal {
     UnknownAgent(String),
     #[error("has the agent '{0}', which matches both {1} and {2}")]
     AmbiguousAgent(String, AgentId, AgentId),
+    /// The obstacle is that of the closest agent.
     #[error("needs {0}, which no active agent has available for it{1}")]
-    NoAgent(String, String),
+    NoAgent(String, String, Option<Obstacle>),
     #[error("needs {1} on agent {0}, which has {2} available for it")]
     NoRoom(AgentId, String, String),
     #[error("needs more disk than its reservation '{0}' has free")]
@@ -160,6 +161,9 @@ impl Refusal {
             Self::RestoreOpen => "Finish the restore first; `holdfast doctor` lists the steps",
             Self::UnknownAgent(_) | Self::AmbiguousAgent(..) => {
                 "Use an id from `holdfast agent list`"
+            }
+            Self::NoAgent(_, _, Some(Obstacle::OldCopy)) => {
+                "Run `holdfast doctor` for the steps for that copy, or make room on another agent"
             }
             Self::NoAgent(..) => "Ask for less, relax the placement, or release other resources",
             Self::NoRoom(..) => "Ask for less, or release other resources",

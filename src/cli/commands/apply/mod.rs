@@ -67,7 +67,7 @@ pub(crate) struct Apply {
     /// Export only this role
     #[arg(long, value_name = "ROLE", requires = "export", conflicts_with = "file")]
     role: Option<String>,
-    /// Allow smaller volumes, removing absent items, and empty volumes for those of gone agents
+    /// Allow smaller volumes, removing absent items, and empty volumes in place of lost ones
     #[arg(long)]
     allow_data_loss: bool,
     #[command(flatten)]
@@ -126,7 +126,10 @@ async fn load(
         |role: Option<&str>| files::join(&texts, role.and_then(|it| Role::parse(it).ok()).as_ref());
     match with(None) {
         Err(_) if principal.is_some() => {
-            with(Some("ROLE"))?;
+            // Each file is checked alone, so that a duplicate is reported with its real role.
+            for text in texts.chunks(1) {
+                files::join(text, Role::parse("ROLE").ok().as_ref())?;
+            }
             with(team::own_role(client, principal).await.as_deref())
         }
         result => result,

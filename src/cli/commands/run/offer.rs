@@ -33,7 +33,10 @@ impl Needs {
                     && resource.reservations.last().is_some_and(|top| top.role() == role)
             };
             picked.push(offered.iter().find(is_volume).cloned().ok_or_else(|| {
-                format!("volume {id} is not on offer; a task or another framework may hold it")
+                format!(
+                    "volume {id} is not on offer; a task or another framework may hold it, or it \
+                     may wait for an import; see `holdfast volume list`"
+                )
             })?);
         }
         for (name, wanted) in [("cpus", self.cpus), ("mem", self.mem)] {
