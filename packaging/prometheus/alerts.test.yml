@@ -18,7 +18,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The cluster has no leader and accepts no changes. Tasks keep running.
-              runbook: docs/operate/alerts.md#holdfastnoleader
+              runbook: docs/recover/runbook.md#there-is-no-leader
       - {eval_time: 290m, alertname: HoldfastNoLeader}
   - interval: 1m
     input_series:
@@ -32,7 +32,7 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: Master m1:5050 is unreachable.
-              runbook: docs/operate/alerts.md#holdfastmasterdown
+              runbook: docs/recover/runbook.md#a-master-is-down-or-lost
       - {eval_time: 290m, alertname: HoldfastMasterDown}
   - interval: 1m
     input_series:
@@ -148,7 +148,7 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: The disk of master m1:5050 is full.
-              runbook: docs/operate/alerts.md#holdfastdiskfull
+              runbook: docs/recover/runbook.md#a-masters-disk-is-full
       - {eval_time: 290m, alertname: HoldfastDiskFull}
   - interval: 1m
     input_series:
@@ -162,7 +162,7 @@ tests:
           - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: Master m1:5050 has found damage in its files.
-              runbook: docs/operate/alerts.md#holdfastdamagedfile
+              runbook: docs/recover/runbook.md#a-masters-files-are-damaged
       - {eval_time: 290m, alertname: HoldfastDamagedFile}
   - interval: 1m
     input_series:
@@ -220,7 +220,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: 2 agents are disconnected or unreachable.
-              runbook: docs/operate/alerts.md#holdfastagentsaway
+              runbook: docs/recover/runbook.md#a-machine-is-absent
       - {eval_time: 290m, alertname: HoldfastAgentsAway}
   - interval: 1m
     input_series:
@@ -248,7 +248,7 @@ tests:
           - exp_labels: {severity: critical, instance: "a1:5051", job: "holdfast-agent"}
             exp_annotations:
               summary: Agent a1:5051 cannot use some volumes.
-              runbook: docs/operate/alerts.md#holdfastvolumesunavailable
+              runbook: docs/recover/runbook.md#a-volume-is-unavailable
       - {eval_time: 290m, alertname: HoldfastVolumesUnavailable}
   - interval: 1m
     input_series:
@@ -318,7 +318,7 @@ tests:
           - exp_labels: {severity: critical, instance: "a1:5051", job: "holdfast-agent"}
             exp_annotations:
               summary: The disk of the work directory of agent a1:5051 is full.
-              runbook: docs/operate/alerts.md#holdfastagentdiskfull
+              runbook: docs/recover/runbook.md#an-agents-disk-is-full-or-failing
       - {eval_time: 290m, alertname: HoldfastAgentDiskFull}
   - interval: 1m
     input_series:
@@ -332,7 +332,7 @@ tests:
           - exp_labels: {severity: critical, agent: c-S0, path: /ssd}
             exp_annotations:
               summary: The disk of /ssd on agent c-S0 completes no writes.
-              runbook: docs/operate/alerts.md#holdfastagentdiskhung
+              runbook: docs/recover/runbook.md#an-agents-disk-is-full-or-failing
       - {eval_time: 290m, alertname: HoldfastAgentDiskHung}
   - interval: 1m
     input_series:
@@ -346,7 +346,7 @@ tests:
           - exp_labels: {severity: critical, agent: c-S0, path: /ssd}
             exp_annotations:
               summary: Writes to the disk of /ssd on agent c-S0 fail.
-              runbook: docs/operate/alerts.md#holdfastagentdiskfailed
+              runbook: docs/recover/runbook.md#an-agents-disk-is-full-or-failing
       - {eval_time: 290m, alertname: HoldfastAgentDiskFailed}
   - interval: 1m
     input_series:

@@ -19,8 +19,7 @@ const RELEASED_FLAGS: &str = concat!(
     include_str!("../data/release-ff94c85b/flags.txt"),
     include_str!("../data/release-0bda1998/flags.txt")
 );
-const GUIDE: &str = "docs/operate/alerts.md";
-const RULES: &str = "packaging/prometheus/alerts.yml";
+pub(crate) const RULES: &str = "packaging/prometheus/alerts.yml";
 const CASES: [&str; 2] =
     ["packaging/prometheus/alerts.test.yml", "packaging/prometheus/situations.test.yml"];
 const DASHBOARD: &str = "packaging/grafana/holdfast.json";
@@ -216,20 +215,26 @@ fn links_and_source_paths_of_the_pages_exist() {
     assert_none("links and paths", &found);
 }
 
+/// Returns the anchor of a heading.
+pub(crate) fn anchor(heading: &str) -> String {
+    let text = heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
+    text.replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")
+}
+
+pub(crate) fn has_section(page: &Path, section: &str) -> bool {
+    let text = fs::read_to_string(page).unwrap_or_default();
+    text.lines().any(|line| line.starts_with('#') && anchor(line) == section)
+}
+
 #[test]
 fn links_to_sections_have_a_heading() {
     let link = Regex::new(r"\]\(([^):#]*)#([^)]+)\)").unwrap();
-    let anchor = |heading: &str| {
-        let text = heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
-        text.replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")
-    };
     let mut found = Vec::new();
     for (name, text) in texts().into_iter().filter(|(name, _)| name.ends_with(".md")) {
         for (whole, [file, section]) in link.captures_iter(&text).map(|link| link.extract()) {
             let page = root().join(&name);
             let target = if file.is_empty() { page } else { page.with_file_name(file) };
-            let target = fs::read_to_string(target).unwrap_or_default();
-            if !target.lines().any(|line| line.starts_with('#') && anchor(line) == section) {
+            if !has_section(&target, section) {
                 found.push(format!("{name}: {whole}"));
             }
         }
@@ -335,7 +340,7 @@ fn dashboard_has_no_decimal_megabytes() {
 }
 
 #[test]
-fn every_alert_has_a_docs_section_and_a_test_case() {
+fn every_alert_has_a_test_case() {
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
     let named = |text: &str, prefix: &str| -> BTreeSet<String> {
         let name = Regex::new(&format!(r"{prefix}(?i)(holdfast\w+)")).unwrap();
@@ -343,14 +348,9 @@ fn every_alert_has_a_docs_section_and_a_test_case() {
     };
     let alerts = named(&read(RULES), "- alert: ");
     assert!(!alerts.is_empty(), "found no alerts");
-    for (place, there) in [
-        (GUIDE, named(&read(GUIDE), "## ")),
-        ("its annotations", named(&read(RULES), &format!("runbook: {GUIDE}#"))),
-        ("its tests", named(&CASES.map(read).concat(), "(?:  alertname: |alertname=\")")),
-    ] {
-        let apart: Vec<String> = alerts.symmetric_difference(&there).cloned().collect();
-        assert_none(&format!("alerts in {RULES} or {place} alone"), &apart);
-    }
+    let tested = named(&CASES.map(read).concat(), "(?:  alertname: |alertname=\")");
+    let apart = Vec::from_iter(alerts.symmetric_difference(&tested).cloned());
+    assert_none(&format!("alerts in {RULES} or its tests alone"), &apart);
 }
 
 /// Runs the alert rules' unit tests with `promtool`.

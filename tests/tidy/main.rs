@@ -15,6 +15,8 @@
 //! - `pins.rs`: what was recorded from the releases stays unchanged
 //! - `planted.rs`: the simulation's planted bugs
 //! - `docs.rs`: everything that the docs name exists
+//! - `pointers.rs`: the pages and sections that the product names exist
+//! - `reference.rs`: the pages that are generated from the code
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod builds;
@@ -29,7 +31,9 @@ mod imports;
 mod layout;
 mod pins;
 mod planted;
+mod pointers;
 mod purity;
+mod reference;
 mod volumes;
 
 use std::collections::BTreeSet;

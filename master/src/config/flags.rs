@@ -63,7 +63,7 @@ pub struct Flags {
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_http_readwrite: bool,
-    /// Require frameworks to authenticate
+    /// Require frameworks to authenticate; --authenticate-http implies it
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_http_frameworks: bool,

@@ -71,10 +71,9 @@ pub(super) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
 
 /// Exports a timestamp instead of an age, so that the reader computes the age with its own clock.
 fn oldest(submitted_at: Timestamp) -> Sample {
-    let family = "master_operations_oldest_pending_timestamp_seconds";
     let help = "When the oldest unconfirmed operation was accepted, in Unix time.";
     let since = Duration::from_nanos(submitted_at.as_nanos());
-    Sample::gauge(family, help, since.as_secs_f64())
+    Sample::gauge("master_operations_oldest_pending_timestamp_seconds", help, since.as_secs_f64())
 }
 
 /// The counts for one operation type, or for all.

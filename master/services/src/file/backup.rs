@@ -12,14 +12,9 @@ const EVERY_HOURS_MAX: u64 = 366 * 24;
 /// The highest number in a rule of `keep`.
 const KEEP_MAX: u32 = 1000;
 
-#[rustfmt::skip]
-const KEYS: &[&str] = &[
-    "to", "password", "access_key", "secret_key", "region", "every", "keep", "max_pause",
-    "command", "restore_command", "verify_every",
-];
-
 pub(super) fn read(field: Field<'_>) -> Result<BackupPolicy, InvalidFile> {
-    let fields = field.fields("{to: /mnt/backups, password: {secret: backup-key}}", KEYS)?;
+    let example = "{to: /mnt/backups, password: {secret: backup-key}}";
+    let fields = field.fields(example, super::vocabulary::BACKUP)?;
     let policy = BackupPolicy {
         to: fields
             .required("to", "/mnt/backups", |it| it.parse("a directory or s3:URL", target))?,

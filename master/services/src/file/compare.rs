@@ -6,13 +6,14 @@ use master_leader::state::services::definition::Definition;
 use resources::types::truncate;
 use serde_json::Value;
 
-use super::keys::{KEYS, SHOWN, render};
+use super::keys::{SHOWN, render};
+use super::vocabulary::SERVICE;
 
 /// Describes each difference in one line, without values that may be secret.
 #[must_use]
 pub fn differences(old: &Definition, new: &Definition) -> Vec<String> {
     let (old, new) = (render(old).to_file(), render(new).to_file());
-    KEYS.iter().flat_map(|key| compare(key, [&old[key], &new[key]], false)).collect()
+    SERVICE.iter().flat_map(|key| compare(key, [&old[key], &new[key]], false)).collect()
 }
 
 fn compare(path: &str, both: [&Value; 2], is_parent_shown: bool) -> Vec<String> {

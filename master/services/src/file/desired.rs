@@ -1,4 +1,4 @@
-//! Reads the desired state of volumes and reservations, which `docs/start/reservations.md`
+//! Reads the desired state of volumes and reservations, which `docs/volumes/declaring.md`
 //! describes.
 
 use std::collections::BTreeMap;

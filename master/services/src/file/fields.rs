@@ -62,7 +62,7 @@ const PLACES: [(&[&str], &str); 8] = [
     (&["signal"], "under stop"),
     (&["nofile", "memlock", "shm"], "under limits"),
     (&["size"], "in an entry of volumes"),
-    (super::keys::KEYS, "at the top level"),
+    (super::vocabulary::SERVICE, "at the top level"),
 ];
 
 /// A value with the key under which it was found.
@@ -254,7 +254,7 @@ fn key_hint(key: &str, known: &[&str]) -> String {
     if key.starts_with(char::is_whitespace) {
         return "indent with plain spaces".to_owned();
     }
-    if FOREIGN_FILES.contains(&key) && known == super::keys::KEYS {
+    if FOREIGN_FILES.contains(&key) && known == super::vocabulary::SERVICE {
         return "write each service as one YAML document, with `---` between them; \
                 docs/services/service-file.md maps the keys of Kubernetes, Nomad and Compose"
             .to_owned();

@@ -7,15 +7,7 @@ use schema::{ServiceDefinition, build};
 use super::fields::Field;
 use super::tree::Node;
 use super::units::format_duration;
-use super::{InvalidFile, backup, process, read, write};
-
-#[rustfmt::skip]
-pub(super) const KEYS: &[&str] = &[
-    "name", "role", "instances", "user", "image", "command", "args", "env", "files", "uris",
-    "resources", "ports", "volumes", "scratch", "init", "sidecars", "health", "ready", "min_ready",
-    "primary", "members", "placement", "wait_for_peers", "order", "after", "stop", "stop_grace",
-    "max_unavailable", "limits", "capabilities", "backup", "replicated",
-];
+use super::{InvalidFile, backup, process, read, vocabulary, write};
 
 /// The paths whose values may appear in differences, and so in the audit log. The others may
 /// contain passwords.
@@ -28,7 +20,7 @@ pub(super) const SHOWN: &[&str] = &[
 ];
 
 pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
-    let file = Field { key: "the service", node }.fields("`name: cache`", KEYS)?;
+    let file = Field { key: "the service", node }.fields("`name: cache`", vocabulary::SERVICE)?;
     let mut process_names = read::Names::default();
     Ok(Definition {
         name: file.required("name", "cache", read::name)?,

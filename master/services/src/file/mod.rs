@@ -5,6 +5,7 @@
 //! - `tree.rs`: text to a tree with line numbers
 //! - `fields.rs`: typed access to the tree, and hints for unknown keys
 //! - `units.rs`: sizes, CPU amounts and durations
+//! - `vocabulary.rs`: the names and meanings of the keys
 //! - `keys.rs`: the top-level keys
 //! - `read.rs`, `process.rs`, `write.rs`: their values, from the tree and back
 //! - `backup.rs`: the same for the `backup` key
@@ -30,6 +31,7 @@ mod read;
 mod tests;
 mod tree;
 mod units;
+mod vocabulary;
 mod write;
 
 use std::collections::BTreeMap;
@@ -94,7 +96,8 @@ pub fn parse(text: &str) -> Result<Definition, InvalidFile> {
 #[must_use]
 pub fn to_yaml(definition: &Definition) -> String {
     let file = render(definition).to_file();
-    let entries = keys::KEYS.iter().filter_map(|key| Some(BTreeMap::from([(key, file.get(key)?)])));
+    let entries =
+        vocabulary::SERVICE.iter().filter_map(|key| Some(BTreeMap::from([(key, file.get(key)?)])));
     let yaml: Result<String, _> = entries.map(|entry| serde_saphyr::to_string(&entry)).collect();
     // Indentation can take a large definition over the size limit. JSON, a subset, needs none.
     let is_exact = |text: &String| parse(text).is_ok_and(|read| read == *definition);

@@ -12,7 +12,7 @@ use resources::resource::value::Scalar;
 use resources::types::role::Role;
 
 use super::fields::{Field, Fields};
-use super::{InvalidFile, STANDARD_RESOURCES, quote, units};
+use super::{InvalidFile, STANDARD_RESOURCES, quote, units, vocabulary};
 
 pub(super) const RESOURCES_EXAMPLE: &str = "{cpus: 0.5, mem: 256MiB}";
 const VOLUME_EXAMPLE: &str = "{name: data, path: data, size: 1GiB}";
@@ -344,8 +344,7 @@ pub(super) fn scratch(field: Field<'_>) -> Result<Vec<String>, InvalidFile> {
 }
 
 pub(super) fn health(field: Field<'_>) -> Result<Health, InvalidFile> {
-    let keys = ["tcp", "http", "command", "interval", "timeout", "grace", "failures"];
-    let fields = field.fields("{tcp: main}", &keys)?;
+    let fields = field.fields("{tcp: main}", vocabulary::HEALTH)?;
     Ok(Health {
         probe: probe(field, fields)?,
         interval_ms: fields.optional("interval", positive_duration)?,
@@ -391,7 +390,7 @@ pub(super) fn attributes(field: Field<'_>) -> Result<BTreeMap<String, String>, I
 }
 
 pub(super) fn placement(field: Field<'_>) -> Result<Placement, InvalidFile> {
-    let fields = field.fields("{spread: agent}", &["spread", "attributes", "hosts"])?;
+    let fields = field.fields("{spread: agent}", vocabulary::PLACEMENT)?;
     let attributes = fields.or_default("attributes", attributes)?;
     let hosts = |field: Field<'_>| match field.list("[db1, db2]", PEERS_MAX as usize)? {
         items if items.is_empty() => Err(field.error("is empty; name a host, or remove the key")),

@@ -468,7 +468,7 @@ fn each_key_has_its_difference_and_its_effect_on_instances() {
         assert_eq!(differences(&old, &new).join("; "), lines);
         assert_eq!(old.needs_restart(&new), restarts, "{change}");
     }
-    for key in keys::KEYS {
+    for key in vocabulary::SERVICE {
         assert!(changes.iter().any(|it| it.0.starts_with(&format!("{key}:"))), "add {key}");
     }
 }

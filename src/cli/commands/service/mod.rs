@@ -34,7 +34,7 @@ use crate::cli::watch::Watch;
 use crate::exit::Failure;
 
 const APPLY_HELP: &str = "\
-The file, in YAML or JSON (docs/services/service-file.md describes all keys):
+The file, in YAML or JSON (docs/reference/service-keys.md describes all keys):
   name: cache
   role: db
   instances: 2
