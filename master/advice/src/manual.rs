@@ -32,7 +32,7 @@ pub(crate) fn await_agent(state: &State, agent: &Agent) -> Step {
     if agent.activation.drain().is_some() || state.machine_down(&agent.info).is_some() {
         return Action::Manual.step(format!(
             "{host} is out of service on purpose; if it will not return, see \"A planned absence \
-             that does not end\" in docs/operate/absences.md"
+             that does not end\" in docs/recover/runbook.md"
         ));
     }
     Action::Wait.step(format!("wait: {host} or its disk has only been away briefly"))
@@ -69,7 +69,7 @@ pub(crate) fn remount_disk(id: &AgentId, path: &str) -> Step {
 pub(crate) fn mount_work_dir(id: &AgentId) -> Step {
     let text = format!(
         "on the host of {id}, mount its --work-dir and disks by the steps of \"An empty work \
-         directory\" in docs/operate/agents.md"
+         directory\" in docs/recover/runbook.md"
     );
     Action::MountDisk { agent: id.to_string() }.step(text)
 }

@@ -17,6 +17,9 @@ use crate::exit::Failure;
 /// Requests per master; the first one also pays for the connection.
 const ROUNDS: usize = 5;
 
+/// Where the package installs the runbook.
+const RUNBOOK: &str = "/usr/share/doc/holdfast/docs/recover/runbook.md";
+
 /// Width at which findings are wrapped.
 const COLUMNS: usize = 80;
 
@@ -47,6 +50,9 @@ pub(crate) async fn run(
         print("\n")?;
         for finding in &findings {
             print(&text(finding))?;
+        }
+        if findings.iter().any(|it| it.severity == Severity::Problem) {
+            print(&format!("See also the runbook: {RUNBOOK}\n"))?;
         }
     }
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();

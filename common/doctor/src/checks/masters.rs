@@ -36,7 +36,7 @@ pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
         let message = format!("the masters have lost cluster {id}, and have formed an empty one");
         let advice = format!(
             "stop them and mount their disks, or run `holdfast snapshot restore` with --cluster \
-             {id}; see docs/backups/restoring.md"
+             {id}; see \"All masters are lost\" in docs/recover/runbook.md"
         );
         problem(message, advice)
     }));

@@ -135,7 +135,7 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
         let recover = manual(
             "only if a majority is permanently lost, stop all masters and continue from the most \
              current one with `holdfast recover --config FILE --dry-run`; if none has its data, \
-             use `holdfast snapshot restore`, as in docs/backups/restoring.md",
+             use `holdfast snapshot restore`, as in docs/recover/runbook.md",
         );
         let recover = recover.giving_up_data(true).losing(Loss::Writes);
         ("there is no leader".to_owned(), vec![start, recover])

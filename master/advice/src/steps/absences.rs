@@ -77,8 +77,8 @@ pub(super) fn steps(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
         steps.extend(adviser.checked(command, step.losing(loss)));
     } else {
         steps.push(Action::Manual.step(
-            "keep the agent while its disks may be readable; otherwise see \"A machine that is \
-             lost for good\" in docs/operate/absences.md",
+            "keep the agent while its disks may be readable; otherwise see \"A machine is lost\" \
+             in docs/recover/runbook.md",
         ));
     }
     steps

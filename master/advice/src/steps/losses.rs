@@ -80,7 +80,7 @@ fn backup(record: &VolumeRecord<'_>, waiting: Option<&VolumeCopy<'_>>) -> Step {
             None => format!("if it has a backup, restore that, as with `{command}`"),
         }
     } else {
-        "if it has a newer backup, restore that; see docs/backups/volume-backups.md".to_owned()
+        "if it has a newer backup, restore that; see docs/recover/runbook.md".to_owned()
     };
     losing_writes(Action::Manual.step(text), record.saved_at)
 }

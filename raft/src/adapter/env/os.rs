@@ -185,7 +185,7 @@ impl FatalHook for AbortProcess {
         }
         if let FatalError::Damaged(_) = error {
             // A core dump would not explain a fault of the disk.
-            tracing::error!(name: "fatal", "{error}; see docs/operate/masters.md#corrupt-files");
+            tracing::error!(name: "fatal", "{error}; see docs/recover/runbook.md");
             std::process::exit(1);
         }
         if let FatalError::Removed { .. } = error {
