@@ -35,7 +35,7 @@ impl Needs {
             picked.push(offered.iter().find(is_volume).cloned().ok_or_else(|| {
                 format!(
                     "volume {id} is not on offer; a task or another framework may hold it, or it \
-                     may wait for an import; see `holdfast volume list`"
+                     may be unavailable or wait for an import; see `holdfast volume list`"
                 )
             })?);
         }
