@@ -32,7 +32,10 @@ pub(crate) async fn check_advised(
     let facts = app.facts(request, &view);
     match Adviser::new(&facts, view.state.services()).advises(kind, lost) {
         Some(true) => Ok(()),
-        Some(false) => Err(ApiError::NotAdvised { cause: only_copies(&view.state, kind) }),
+        Some(false) => {
+            let when = only_copies(&view.state, kind);
+            Err(ApiError::NotAdvised { when: when.unwrap_or("yet, or no longer is".to_owned()) })
+        }
         None => Err(ApiError::bad_request("This request does not take 'lost'")),
     }
 }
@@ -42,5 +45,5 @@ fn only_copies(state: &State, kind: &CommandKind) -> Option<String> {
     let CommandKind::MarkGone { agent_id } = kind else { return None };
     let count = state.only_copies(state.agent(agent_id)?).len();
     let volumes = if count == 1 { "a volume".to_owned() } else { format!("{count} volumes") };
-    (count > 0).then(|| format!("agent {agent_id} has the only copy of {volumes}"))
+    (count > 0).then(|| format!("while agent {agent_id} has the only copy of {volumes}"))
 }

@@ -66,7 +66,7 @@ pub(crate) enum ApiError {
     Gone(String),
     /// The request has the parameter `lost`, and is not among the leader's current steps.
     NotAdvised {
-        cause: Option<String>,
+        when: String,
     },
     MethodNotAllowed {
         allowed: &'static [Method],

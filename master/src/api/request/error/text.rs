@@ -50,11 +50,8 @@ impl ApiError {
             Self::Redirect { .. } => String::new(),
             Self::NoLeader => "No leader elected".to_owned(),
             Self::NotForwarded(why) => format!("Cannot forward the request to the leader {why}"),
-            Self::NotAdvised { cause: Some(cause) } => {
-                format!("Nothing was changed: this step is not advised while {cause}")
-            }
-            Self::NotAdvised { cause: None } => {
-                "Nothing was changed: this step is not advised yet, or no longer is".to_owned()
+            Self::NotAdvised { when } => {
+                format!("Nothing was changed: this step is not advised {when}")
             }
             Self::DiskFull => {
                 "The masters' disks are full: only calls that free resources are accepted"
