@@ -46,6 +46,7 @@ class Agent(TypedDict):
     discrepancy: dict[str, Any] | None
     attributes: NotRequired[dict[str, str]]
     absence: NotRequired[Absence]
+    release: NotRequired[str]
 
 
 class _Placed(TypedDict):
