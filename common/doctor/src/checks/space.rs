@@ -21,7 +21,7 @@ pub(super) fn exhausted(survey: &Survey) -> Option<Finding> {
         let step = manual(
             "free space on the disks of their --work-dir or enlarge the disks, without deleting \
              the masters' files; they need no restart. If their own files fill the disks, see \
-             \"A master's disk is full\" in docs/recover/runbook.md",
+             docs/recover/runbook.md",
         );
         Finding::new(Severity::Problem, Kind::Master, Subject::Masters, message, step)
     })
