@@ -17,7 +17,7 @@ use crate::exit::Failure;
 /// Requests per master; the first one also pays for the connection.
 const ROUNDS: usize = 5;
 
-/// Where the package installs the runbook.
+/// The path of the runbook in the installed package.
 const RUNBOOK: &str = "/usr/share/doc/holdfast/docs/recover/runbook.md";
 
 /// Width at which findings are wrapped.
