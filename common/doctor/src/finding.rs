@@ -174,6 +174,8 @@ pub enum Kind {
     AgentDiskReadOnly,
     /// An agent runs an earlier release than the leader.
     AgentOutdated,
+    /// A volume waits for an import, and no task can use it until then.
+    ImportAwaited,
 }
 
 /// The part of the cluster that a finding is about.

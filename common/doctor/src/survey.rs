@@ -122,6 +122,8 @@ pub struct Survey {
     /// The fullest volumes, fullest first.
     pub(crate) volumes: Vec<VolumeRow>,
     pub(crate) unavailable_volumes: Vec<VolumeRow>,
+    /// The volumes that a move, a restore or an import has yet to fill.
+    pub(crate) incoming_volumes: Vec<VolumeRow>,
     /// The masters' certificates, each with the address of its master.
     pub(crate) certificates: Vec<(String, Certificate)>,
     /// The masters' keys for secrets, in the same form.
@@ -273,9 +275,10 @@ impl Survey {
     }
 
     async fn read_cluster(&mut self, source: &impl Source) {
-        let (agents, volumes, diagnostics, services, moves, drains) = futures::join!(
+        let (agents, volumes, incoming, diagnostics, services, moves, drains) = futures::join!(
             agents(source),
             search(source, &[("sort", "-used_percent"), ("limit", "100")]),
+            search(source, &[("state", "incoming")]),
             get(source, None, routes::get_diagnostics().flag("guarded", true)),
             get(source, None, routes::list_services()),
             get(source, None, routes::list_moves()),
@@ -287,6 +290,8 @@ impl Survey {
         }
         let volumes = self.take(Subject::Volumes, "the usage of volumes", volumes);
         self.volumes = volumes.map(|page| page.items).unwrap_or_default();
+        // The read above has reported any failure of the search for volumes.
+        self.incoming_volumes = incoming.map(|page| page.items).unwrap_or_default();
         let what = "the agents' disks and certificates, resizes and the permissions of services";
         self.diagnostics = self.take(Subject::Agents, what, diagnostics).unwrap_or_default();
         let services = or_none(services.map(|list| list.services));

@@ -428,6 +428,14 @@ fn disks_and_volumes() {
 }
 
 #[test]
+fn volumes_that_wait_for_an_import_are_noted() {
+    let waiting = volume(&json!({"state": "incoming"}));
+    check(waiting, Severity::Note, Kind::ImportAwaited, "wait for an import: S0/ads/v");
+    let restored = volume(&json!({"state": "incoming", "labels": ["holdfast.service=db"]}));
+    assert_eq!(findings(&[restored]), []);
+}
+
+#[test]
 fn drains_and_moves() {
     let drain = |state: &str, blocked: bool| {
         let job = json!({"agent_id": "c-S0", "state": state, "blocked": blocked, "reason": "why",

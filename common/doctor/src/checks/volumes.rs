@@ -47,7 +47,25 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         }));
     }
     findings.extend(duplicates(survey));
+    findings.extend(awaited_imports(survey));
     findings
+}
+
+fn awaited_imports(survey: &Survey) -> Option<Finding> {
+    // Moves and the jobs of services fill their incoming copies themselves.
+    let has_job = |volume: &VolumeRow| {
+        service_of(volume).is_some()
+            || survey.moves.iter().any(|it| it.ended_at.is_none() && it.to == volume.agent_id)
+    };
+    let waiting =
+        survey.incoming_volumes.iter().filter(|it| it.state == "incoming" && !has_job(it));
+    let message = format!("volumes that wait for an import: {}", listed(waiting.map(name))?);
+    let advice = manual("no task can use them until you fill them: holdfast volume import");
+    Some(Finding::new(Severity::Note, Kind::ImportAwaited, Subject::Volumes, message, advice))
+}
+
+fn service_of(volume: &VolumeRow) -> Option<&str> {
+    volume.labels.iter().find_map(|it| it.strip_prefix("holdfast.service="))
 }
 
 fn duplicates(survey: &Survey) -> Option<Finding> {
@@ -73,9 +91,8 @@ fn full(volumes: &[VolumeRow]) -> Vec<Finding> {
     for volume in volumes.iter().filter(|volume| volume.state != "trash") {
         let percent = volume.used_percent.unwrap_or_default();
         let Some(severity) = fullness(percent) else { continue };
-        let service = volume.labels.iter().find_map(|it| it.strip_prefix("holdfast.service="));
         let text = format!("{} ({percent}% of {} MiB)", name(volume), volume.size);
-        groups.entry((severity, service)).or_default().push(text);
+        groups.entry((severity, service_of(volume))).or_default().push(text);
     }
     let findings = groups.into_iter().filter_map(|((severity, service), names)| {
         let state =
