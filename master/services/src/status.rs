@@ -12,7 +12,7 @@ use resources::task::restarts::Restarts;
 use resources::task::sidecars::SidecarFault;
 use resources::types::id::{AgentId, VolumeId};
 pub use schema::ServiceState as Condition;
-use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus, build};
+use schema::{InstanceExit, InstanceState, InstanceStatus, KeptVolume, ServiceStatus, build};
 
 use super::decision::{Instance, Want};
 use super::diagnosis::{diagnose, restarting};
@@ -214,6 +214,9 @@ pub fn status(
     let described: Vec<InstanceStatus> = described.collect();
     let cause = cause.and_then(|at| described.get(at)).map(|it| match &it.reason {
         Some(reason) => format!("{}: {reason}", it.name),
+        None if it.state == InstanceState::Running && !it.healthy => {
+            format!("{} is running, but is not healthy yet", it.name)
+        }
         None => format!("{} is {:?}", it.name, it.state).to_lowercase(),
     });
     let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
