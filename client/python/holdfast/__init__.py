@@ -13,6 +13,8 @@ from . import schema
 from ._client import Cache, Client, Watch
 from .errors import ConfigError, Error, Failed, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 
+__version__ = "0.7.0"
+
 __all__ = [
     "Cache",
     "Client",
