@@ -1,7 +1,8 @@
 """Hosts on which the package seems installed, so that the manual's commands run as written.
 
 Each host has a network namespace, and its own /etc/holdfast, /etc/prometheus, /var/lib and /mnt.
-All share /mnt/backups. `ssh` enters a host, and `start` runs the commands of a systemd unit there.
+All share /mnt/backups, which is also /mnt/volume-backups. `ssh` enters a host, and `start` runs the
+commands of a systemd unit there.
 A master's work directory is a disk of its own, with ext4 on a loop device.
 Of a unit's sandbox, only the user and a read-only /etc/holdfast and /mnt apply.
 """
@@ -28,7 +29,7 @@ exec env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin \\
     for it in etc/holdfast etc/prometheus var/lib mnt; do
       mount --rbind /run/hosts/$host/\\$it /\\$it
     done
-    mount --bind /run/shared /mnt/backups
+    for it in backups volume-backups; do mount --bind /run/shared /mnt/\\$it; done
     cd /; $*"
 """
 
@@ -58,7 +59,7 @@ def prepare() -> None:
 def add(host: str) -> None:
     """Creates a host. Its files are in memory, because a slow or full disk would raise alerts."""
     hosts.connect(host)
-    for folder in "etc/holdfast", "etc/prometheus", "var/lib", "mnt/backups":
+    for folder in "etc/holdfast", "etc/prometheus", "var/lib", "mnt/backups", "mnt/volume-backups":
         Path("/run/hosts", host, folder).mkdir(parents=True)
 
 

@@ -75,7 +75,7 @@ class VolumeBackups(SharedHost):
 
     def start(self) -> None:
         self.deploy()
-        hosts.shell("mkdir /mnt/backups; mount --bind /run/shared /mnt/backups")
+        hosts.shell("mkdir /mnt/volume-backups; mount --bind /run/shared /mnt/volume-backups")
         ids = {it["hostname"]: it["id"] for it in query("agent list")}
         self.ids = {"S0": ids[self.host], "S1": ids[self.spare]}
         self.runbook = re.sub(r"\bS[01]\b", lambda it: self.ids[it[0]].split("-")[-1], RUNBOOK)
@@ -102,7 +102,7 @@ class VolumeBackups(SharedHost):
         printed = break_off("holdfast", "volume?export*", save)
         require("was not saved" in printed, printed)
         # That run has left files of root, which the unit could not read.
-        hosts.shell("chown -R holdfast /mnt/backups/ledger-volumes")
+        hosts.shell("chown -R holdfast /mnt/volume-backups/ledger")
         self.power_off()
         require(self.run_unit() != 0, "the backup of a dead machine has succeeded")
         require(archives() == self.good, "a failed export has changed the snapshots")
