@@ -216,7 +216,7 @@ groups:
 
       # A drain or maintenance of `host` began over a day ago, so no new task can use its volumes.
       # If the work is done, run `holdfast agent reactivate HOST` or `holdfast maintenance stop
-      # HOST`. The severity is `info`.
+      # HOST`.
       - alert: HoldfastAgentOutOfService
         expr: time() - min by (agent, host, cause) (master_agent_absent_timestamp_seconds{kind="planned"}) > 86400
         labels: {severity: info}

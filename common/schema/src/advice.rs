@@ -349,7 +349,7 @@ pub struct Step {
     pub command: Option<String>,
     /// The arguments of `holdfast` that run the command without a prompt.
     pub argv: Vec<String>,
-    /// Whether it may give up writes that no other copy has.
+    /// Whether it may give up a copy of data, even one that other members can refill.
     pub gives_up_data: bool,
     /// The data that it may lose. Masters of earlier releases do not say, so the worst is assumed.
     #[serde(default)]

@@ -127,9 +127,9 @@ pub(super) const BACKUP: &[&str] = &[
     "to",
     // The repositories' password, as `{secret: NAME}`. Required.
     "password",
-    // Each as `{secret: NAME}`. Required for S3.
+    // The id of the access key, as `{secret: NAME}`. Required for S3.
     "access_key",
-    // Each as `{secret: NAME}`. Required for S3.
+    // The secret of the access key, as `{secret: NAME}`. Required for S3.
     "secret_key",
     // The region of the S3 bucket. Default: asked from the server.
     "region",
@@ -140,9 +140,9 @@ pub(super) const BACKUP: &[&str] = &[
     "keep",
     // The longest freeze. Default: `1s`.
     "max_pause",
-    // Commands that write and read the backup. Give both or neither.
+    // A command that writes the backup. It needs `restore_command`.
     "command",
-    // Commands that write and read the backup. Give both or neither.
+    // A command that reads the backup. It needs `command`.
     "restore_command",
     // The time between verifications of the newest backup. Default: only on request.
     "verify_every",
