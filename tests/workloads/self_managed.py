@@ -251,6 +251,8 @@ class Cluster(Deployment):
         for index in range(len(self.masters)):
             self.replace_by_token(index)
             self.publish_the_name()
+        # The framework knows only the old addresses, and would raise an alert after five minutes.
+        self.update_keeper()
         self.check_scrapes()
         expect("up == 0", "instance", [])
 
