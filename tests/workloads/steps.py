@@ -165,7 +165,12 @@ class Trial:
     def resize(self, *counts: int) -> None:
         for count in counts:
             self.count = count
-            holdfast(f"service scale {self.service} {self.count} {WAIT}")
+            holdfast(f"service scale {self.service} {count}")
+            # A drain may have taken another member to the agent with the new one's kept volumes.
+            for it in instances(self.service):
+                if "`spread` allows no further instance" in (it.get("reason") or ""):
+                    holdfast(f"service move {it['name']} {WAIT}")
+            holdfast(f"service scale {self.service} {count} {WAIT}")
             self.check()
 
     def regrow(self) -> None:
