@@ -48,7 +48,9 @@ members:
   join: |
     . ./member
     at=$HOLDFAST_MEMBER_ADDRESS
-    sh zk reconfig -v $version -members $others,$server=$at:2888:3888:participant\;$at:2181
+    sh zk reconfig -v $version -members $others,$server=$at:2888:3888:participant\;$at:2181 || exit
+    # A member misses a change that commits while it catches up, so give it time before the next.
+    for _ in $(seq 20); do ADDRESS=$at:2181 sh conf | grep -q ^$server= && break; sleep 1; done
   leave: . ./member; sh zk reconfig -v $version -members $others
 ready: {command: 'sh conf | grep -q ^server.$ID=', failures: 3}
 min_ready: 10s
