@@ -102,7 +102,9 @@ class Operator:
 
     def awaits_later_agent(self):
         """The runbook's first step: the masters cannot wait for an agent that joined after the backup."""
-        return bool(set(self.cluster.agents) - set(agent_states()))
+        # A gone agent is known too, and can be adopted only after the restore.
+        gone = {self.cluster.host_of(it["id"]) for it in ask("agent list --gone")}
+        return bool(set(self.cluster.agents) - set(agent_states()) - gone)
 
     def take(self, step):
         """Runs a step's command, unless the test knows of better data than the step would keep."""
