@@ -1,5 +1,6 @@
 //! Names the volumes of the agents that were marked gone, and have called since.
 
+use master_leader::state::State;
 use master_leader::state::agents::gone::GoneAgent;
 use master_leader::state::reservations::safeguards::volume_name;
 use schema::{Action, Remedy, RemedyTopic, Step};
@@ -19,16 +20,18 @@ pub(crate) fn all(facts: &Facts<'_>) -> Vec<Remedy> {
         let more = if names.next().is_some() { " and more" } else { "" };
         let (id, host) = (&gone.agent_id, &gone.info.hostname);
         let detail = format!("{host}, and had the volumes {}{more}", first.join(", "));
-        Some(Remedy::new(RemedyTopic::Other, id, vec![adopt(gone)]).because(detail))
+        let steps = vec![adopt(&facts.view.state, gone)];
+        Some(Remedy::new(RemedyTopic::Other, id, steps).because(detail))
     });
     remedies.take(LISTED_MAX).collect()
 }
 
 /// The step is manual, because a script must not readmit a host that an operator has removed.
-pub(crate) fn adopt(gone: &GoneAgent) -> Step {
+pub(crate) fn adopt(state: &State, gone: &GoneAgent) -> Step {
     let (id, host) = (&gone.agent_id, &gone.info.hostname);
+    let first = if state.is_restore_unfinished() { "finish the restore, then " } else { "" };
     Action::Manual.step(format!(
-        "if you trust {host}, run `holdfast agent adopt {id}` and start its agent; otherwise \
-         disable that agent"
+        "if you trust {host}, {first}run `holdfast agent adopt {id}` and start its agent; \
+         otherwise disable that agent"
     ))
 }

@@ -69,7 +69,7 @@ pub(crate) fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step>
             let gone = adviser.view.state.gone_agent(id);
             let adopt = gone
                 .filter(|it| adviser.facts.returned.contains(&it.checkpoint_id))
-                .map(returns::adopt);
+                .map(|it| returns::adopt(&adviser.view.state, it));
             adopt.into_iter().chain(adviser.on(service, |it| it.steps(*index, reason))).collect()
         }
         _ => adviser.on(service, |it| it.steps(*index, reason)),

@@ -47,7 +47,7 @@ pub(super) fn ways_back(
     let state = &*adviser.view.state;
     let gone = record.loss.and_then(|it| state.gone_agent_by_checkpoint(&it.checkpoint_id));
     let gone = gone.filter(|it| adviser.facts.returned.contains(&it.checkpoint_id));
-    let mut steps = Vec::from_iter(gone.map(returns::adopt));
+    let mut steps = Vec::from_iter(gone.map(|it| returns::adopt(state, it)));
     let waiting = record.copies.iter().find(|it| it.awaits_import);
     let is_backup_newer = record.saved_at > old.and_then(|it| it.replaced_at);
     let backup = backup(record, waiting);

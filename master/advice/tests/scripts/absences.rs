@@ -1,13 +1,16 @@
-//! Tests the kinds of absences.
+//! Tests the kinds of absences, and the return of a gone agent.
 
 use std::time::Duration;
 
 use master_advice::faults::absences::render;
+use master_advice::{Facts, report};
 use master_leader::state::agents::activation::Drain;
+use master_leader::state::command::CommandKind;
 use master_leader::state::{Activation, Away, Presence, Silence};
 use resources::types::time::Timestamp;
+use serde_json::json;
 
-use crate::world::World;
+use crate::world::{World, agent};
 
 #[test]
 fn an_agent_is_lost_only_after_its_timeout_and_never_while_drained() {
@@ -42,4 +45,24 @@ fn an_agent_is_lost_only_after_its_timeout_and_never_while_drained() {
         assert_eq!((drained.kind, &*drained.describe(1e3)), (Planned, "in a drain for 10 min"));
         assert!(view.awaits(&agent));
     }
+}
+
+#[test]
+fn a_gone_agent_is_adopted_only_after_a_restore() {
+    let mut world = World::new(&[""]);
+    world.deploy(&json!({"instances": 1}));
+    let checkpoint_id = world.state.agent(&agent(0)).unwrap().checkpoint_id.clone();
+    world.apply(CommandKind::MarkGone { agent_id: agent(0) });
+    let advice = |world: &World| {
+        world.with_facts(|it| {
+            let (memories, refusals) = Default::default();
+            let (view, authorizer, viewer) = (it.view, it.authorizer, it.viewer);
+            let returned = [checkpoint_id.clone()].into();
+            let facts = Facts { view, authorizer, viewer, memories, returned, refusals };
+            report::of_cluster(&facts, &[]).returned_agents[0].steps[0].text.clone()
+        })
+    };
+    assert!(!advice(&world).contains("restore"));
+    world.state.mark_restored();
+    assert!(advice(&world).contains("finish the restore, then run `holdfast agent adopt c-S0`"));
 }

@@ -5,7 +5,7 @@
 //! - `records.rs`: their commands for files, and for the records of volumes
 //! - `members.rs`: the steps after the loss of a member, and the way back from a replacement
 //! - `reasons.rs`: the steps in the status of a service
-//! - `absences.rs`: the kinds of absences
+//! - `absences.rs`: the kinds of absences, and the return of a gone agent
 //! - `disks.rs`: read-only disks, deactivated agents, and the reports that jobs carry
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
