@@ -19,7 +19,7 @@ pub enum Obstacle {
     Suppressed,
     /// Quota is set, and the new leader is waiting for agents to re-register.
     Recovering,
-    /// The agent is disconnected or deactivated.
+    /// The agent is disconnected or deactivated, or must be reconciled.
     Inactive,
     /// The agent's host is not on the whitelist.
     Unlisted,
@@ -51,7 +51,7 @@ impl Obstacle {
             Self::Disconnected => "Check why the framework is not subscribed",
             Self::Suppressed => "Have the framework revive its offers",
             Self::Recovering => "Wait until most agents have re-registered",
-            Self::Inactive => "Check the agent; reactivate it if it was drained or deactivated",
+            Self::Inactive => "Run `holdfast doctor`, which says what the agent needs",
             Self::Unlisted => "Add the host to the masters' --whitelist file",
             Self::Gpus => "Give the framework the capability GPU_RESOURCES",
             Self::Region => "Give the framework the capability REGION_AWARE",
@@ -74,7 +74,7 @@ impl fmt::Display for Obstacle {
             Self::Disconnected => "the framework is not connected",
             Self::Suppressed => "the framework suppressed offers for this role",
             Self::Recovering => "quota is set and the new leader is waiting for agents",
-            Self::Inactive => "the agent is disconnected or deactivated",
+            Self::Inactive => "the agent is disconnected or deactivated, or must be reconciled",
             Self::Unlisted => "the host is not on the whitelist",
             Self::Gpus => "the agent has GPUs and the framework lacks GPU_RESOURCES",
             Self::Region => "the agent is in another region and the framework lacks REGION_AWARE",
