@@ -65,7 +65,8 @@ struct Switch {
     #[command(flatten)]
     exports: Exports,
     /// Agent for the new volumes (id, id suffix or hostname) [default: the instance's own in a
-    /// restore, and else the one with the most free disk]
+    /// restore; else, of those with a writable disk that has the space, the one with the most free
+    /// disk]
     #[arg(long, value_name = "AGENT")]
     to: Option<String>,
     /// Stop the instance although the disruption budget is used up, also in a running job, and take
