@@ -13,7 +13,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
-from typing import Any, Generic, Self, TypeVar, cast
+from typing import Any, Self, cast
 from urllib.parse import quote, urlencode
 
 from ._config import File, Source, read_text
@@ -31,7 +31,6 @@ from .schema import (
     VolumeRecord,
 )
 
-T = TypeVar("T")
 Parameter = str | int | bool | None
 
 PAGE_SIZE = 10_000
@@ -76,7 +75,7 @@ class Runner:
         self.thread.start()
         self.loop, self.leader = started.result()
 
-    def run(self, job: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, job: Coroutine[Any, Any, T]) -> T:
         if self.is_closed or not self.thread.is_alive():
             job.close()
             raise RuntimeError("the client is closed, or was created before a fork")
@@ -144,15 +143,15 @@ class Client:
         """Reads one volume with its copies, or a lost one, by its `uid` or its `role` and `id`."""
         return cast(VolumeRecord, self.call("GET", "/api/v1/volumes/record", query=name))
 
-    def cache_agents(self) -> "Cache[Agent]":
+    def cache_agents(self) -> Cache[Agent]:
         """Lists agents, and keeps the list current."""
         return Cache(self, "agents", {})
 
-    def cache_reservations(self, **filters: Parameter) -> "Cache[Reservation]":
+    def cache_reservations(self, **filters: Parameter) -> Cache[Reservation]:
         """Lists reservations, and keeps the list current."""
         return Cache(self, "reservations", filters)
 
-    def cache_volumes(self, **filters: Parameter) -> "Cache[Volume]":
+    def cache_volumes(self, **filters: Parameter) -> Cache[Volume]:
         """Lists volumes, and keeps the list current."""
         return Cache(self, "volumes", filters)
 
@@ -198,7 +197,7 @@ class Client:
                 raise TimeoutError(f"transaction {transaction_id} still waits for its agents")
             time.sleep(POLL_SECONDS)
 
-    def watch(self, after: str = "now", *, timeout: float | None = None) -> "Watch":
+    def watch(self, after: str = "now", *, timeout: float | None = None) -> Watch:
         """Subscribes at once, and returns the events after a cursor, each once and in order.
 
         The iterator raises `TimeoutError` after `timeout` seconds without an event. After
@@ -298,7 +297,7 @@ class Watch:
         self.close()
 
 
-class Cache(Generic[T]):
+class Cache[T]:
     """A list that follows the cluster through failovers and restores of the masters.
 
     Iterating yields it at once, and then after each change. It advances only while its one reader

@@ -14,15 +14,13 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import NamedTuple, NoReturn, TypeVar
+from typing import NamedTuple, NoReturn
 from urllib.parse import urlsplit
 
 import aiohttp
 
 from ._config import Config, Login, Source
 from .errors import ConfigError, OutcomeUnknown, Refused, Unavailable, WaitTimeout
-
-T = TypeVar("T")
 
 # All times are in seconds.
 # A call without a response asks for a new leader after this time.
@@ -116,7 +114,7 @@ async def send_once(
         raise aiohttp.ClientConnectionError(str(error)) from error
 
 
-async def race(*jobs: Awaitable[T]) -> T:
+async def race[T](*jobs: Awaitable[T]) -> T:
     """Returns or raises the first outcome, and cancels the other jobs."""
     tasks = [asyncio.ensure_future(it) for it in jobs]
     try:
@@ -128,7 +126,7 @@ async def race(*jobs: Awaitable[T]) -> T:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def first_success(job: Callable[[str], Awaitable[T]], items: Iterable[str]) -> T:
+async def first_success[T](job: Callable[[str], Awaitable[T]], items: Iterable[str]) -> T:
     """Runs `job` on all items at once, and fails only if it fails on each."""
     distinct = dict.fromkeys(items)
     errors: list[Exception] = []
@@ -365,7 +363,7 @@ class Leader:
         await asyncio.sleep(SILENCE)
         raise Replaced(await race(self.at_any(self.config.masters, later_term), check_health()))
 
-    async def at_any(self, masters: list[str], job: Callable[[Endpoint], Awaitable[T]]) -> T:
+    async def at_any[T](self, masters: list[str], job: Callable[[Endpoint], Awaitable[T]]) -> T:
         async def at(master: str) -> T:
             addresses = await self.resolve(master)
             return await first_success(lambda ip: job(Endpoint(master, ip)), addresses)
