@@ -79,7 +79,10 @@ add_conda() {
 # add_python NAME==VERSION...: installs Python packages into a virtual environment.
 add_python() {
   local missing
-  [ -x $tools/python/bin/pip ] || /usr/bin/python3 -m venv $tools/python
+  if [ ! -x $tools/python/bin/pip3.15 ]; then
+    # Tasks run it as other users, who cannot reach an interpreter in the caller's home.
+    (add_conda python=3.15 python3.15 && python3.15 -m venv --clear $tools/python)
+  fi
   export PATH=$tools/python/bin:$PATH
   mapfile -t missing < <(printf '%s\n' "$@" | grep -vixFf <(pip freeze))
   [ ${#missing[@]} != 0 ] || return 0
@@ -88,14 +91,11 @@ add_python() {
 }
 
 # Installs what the Python client needs to build and to run.
-install_client_libraries() {
-  install_packages python3-venv
-  install_python aiohttp==3.14.5 flit_core==3.12.0
-}
+install_client_libraries() { install_python aiohttp==3.14.5 flit_core==4.2.0; }
 
 # Installs everything that the system tests use besides cargo.
 install_test_tools() {
-  local base=(bsdutils curl gcc iproute2 jq libc6-dev libnss-wrapper nftables openssl python3-venv)
+  local base=(bsdutils curl gcc iproute2 jq libc6-dev libnss-wrapper nftables openssl python3)
   local storage=(attr btrfs-progs e2fsprogs libarchive-tools unzip xfsprogs xz-utils zstd)
   local containers=(busybox-static catatonit docker-registry runc skopeo umoci)
   local servers=(etcd-client etcd-server mariadb-server postgresql prometheus redis-server)
@@ -106,17 +106,17 @@ install_test_tools() {
   command -v cargo-nextest >/dev/null || install_conda cargo-nextest cargo-nextest
   [[ $(restic restore --help 2>&1) == *--exclude-xattr* ]] || install_conda 'restic>=0.18' restic
   [[ $(rclone serve s3 --help 2>&1) == *--auth-key* ]] || install_conda 'rclone>=1.65' rclone
-  install_python pyyaml==6.0.3
+  install_python pyyaml==6.0.5
 }
 
 # Installs buf and oasdiff, for tests/upgrade/guard.
 install_guard_tools() {
-  local version=v1.39.0
+  local version=v1.46.0
   local prefix=$tools/oasdiff-$version
-  install_packages curl python3-venv
+  install_packages curl
   install_python buf-bin==1.75.0
   if [ ! -x $prefix/oasdiff ]; then
-    [[ $(go env GOVERSION 2>/dev/null) > go1.26 ]] || install_conda 'go-nocgo>=1.26' go
+    require_programs go
     announce "from its Go module into $tools: oasdiff $version"
     # Debian and conda-forge have no build of it. It runs once, so optimizing would not pay.
     CGO_ENABLED=0 GOGC=400 GOBIN=$prefix GOPATH=$tools/go GOCACHE=$tools/go/cache \
@@ -126,10 +126,22 @@ install_guard_tools() {
   export PATH=$prefix:$PATH
 }
 
-# Installs what the first run needs, with the oldest supported Rust where every user can run it.
-install_rust() {
+# Installs what a build needs besides Rust, which neither Debian nor conda-forge has in this version.
+install_build_tools() {
+  require_programs cargo rustc
   install_packages curl gcc git libc6-dev
-  install_conda rust=1.95 cargo cargo-clippy cargo-fmt clippy-driver rustc rustdoc rustfmt
+}
+
+# Puts a copy of the caller's Rust on the PATH, because other users cannot reach the caller's home.
+share_rust() {
+  local copy
+  copy=$tools/rust-$(rustc --version | cut -d' ' -f2)
+  if [ ! -d "$copy" ]; then
+    mkdir -p "$copy.new"
+    cp -a "$(rustc --print sysroot)"/{bin,lib} "$copy.new"
+    mv "$copy.new" "$copy"
+  fi
+  export PATH=$copy/bin:$PATH
 }
 
 # Installs the tools of the system tests and the linters.
@@ -137,7 +149,7 @@ install_tools() {
   install_test_tools
   install_conda cargo-deny cargo-deny
   install_packages ansible-core ansible-lint git shellcheck
-  command -v npm >/dev/null || install_packages npm
+  require_programs npm
   install_python ruff==0.17.8 mypy==2.5.0
   install_client_libraries
   # A third-party client that cannot run then fails instead of being skipped.

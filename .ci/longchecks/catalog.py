@@ -17,7 +17,7 @@ SETUP = ". .ci/lib.sh; . .ci/longchecks/functions.sh; install_tools"
 # Precedes every other build and every check.
 TOOLS = Build("tools", "true")
 # Makes the default binary.
-DIST = Build("dist", "install_rust; cargo build --locked --profile dist")
+DIST = Build("dist", "install_build_tools; cargo build --locked --profile dist")
 # Also builds the examples that workloads run.
 TESTS = Build("tests", "build_tests")
 SIMULATION = Build("simulation", "sim_tests --no-run")
@@ -51,7 +51,7 @@ def with_release(commit: str, check: Check) -> Check:
     return replace(
         check,
         command=f"release=$({path}); {check.command}",
-        builds=(*check.builds, Build(commit, f"install_rust; {path}")),
+        builds=(*check.builds, Build(commit, f"install_build_tools; {path}")),
         needs=(*check.needs, history),
     )
 
@@ -152,10 +152,10 @@ CHECKS = [
     *(upgrade("from", 45, "run", it) for it in RELEASES),
     *(upgrade("command-line", 15, "command-line", it) for it in COMMAND_LINE_RELEASES),
     Check("healing/power", "within 10 tests/power/run", BESIDE, Reads.NOTHING),
-    Check("tests/all", "install_rust; within 40 tests/run --all", ALONE, Reads.DOCS, (TESTS,)),
+    Check("tests/all", "install_build_tools; within 40 tests/run --all", ALONE, Reads.DOCS, (TESTS,)),
     Check(
         "tests/system",
-        "install_rust; within 45 tests/run --system",
+        "install_build_tools; within 45 tests/run --system",
         ALONE,
         Reads.DOCS,
         (TESTS,),
@@ -229,7 +229,7 @@ CHECKS = [
     *(booted(it, RELEASES[0]) for it in ("package", "upgrade")),
     *(booted(it) for it in ("timers", "site_forms", "site_changes", "site_names")),
     *(booted(it) for it in ("reboot", "retire")),
-    Check("install/cargo", "install_rust; tests/install/run cargo", ALONE, Reads.DOCS | Reads.HEAD),
+    Check("install/cargo", "install_build_tools; tests/install/run cargo", ALONE, Reads.DOCS | Reads.HEAD),
     # The cluster tests include pages of the manual.
     *(
         Check(f"guest/{name}", f"guest {filters}", ALONE, Reads.DOCS, (TESTS,), (AMD64,))

@@ -2,13 +2,13 @@
 # The commands of `catalog.py` that take more than a line or two.
 
 build_tests() {
-  install_rust
+  install_build_tools
   cargo test --locked --workspace --no-run "$@"
 }
 
 # sim_tests ARGUMENT...: the simulation, optimized but with the assertions of a debug build.
 sim_tests() {
-  install_rust
+  install_build_tools
   cargo test --locked --workspace --test sim --profile sim \
     --config profile.sim.debug-assertions=true --config profile.sim.overflow-checks=true "$@"
 }
@@ -18,7 +18,7 @@ simulate() { SIM_FIRST=$1 SIM_SEEDS=$2 SIM_JOBS=2 sim_tests -- --exact storms --
 
 # search DEPTH OWNER: every sequence of that many steps on the volumes of one kind of owner.
 search() {
-  install_rust
+  install_build_tools
   SEARCH_DEPTH=$1 cargo test --locked --workspace --test search -- \
     --exact "volumes_of_a_$2" --nocapture
 }
@@ -47,15 +47,15 @@ bench_agents() {
 }
 
 libmesos() {
-  install_packages default-jdk-headless g++ libsasl2-modules golang-go \
-    golang-github-mesos-mesos-go-dev
-  within 30 tests/clients/libmesos/run.sh "$holdfast"
+  require_programs g++ go
+  install_packages default-jdk-headless libsasl2-modules golang-github-mesos-mesos-go-dev
+  # Spark 3 needs Java 17.
+  PATH=/usr/lib/jvm/default-java/bin:$PATH within 30 tests/clients/libmesos/run.sh "$holdfast"
 }
 
 openapi() {
-  install_packages default-jdk-headless maven
+  require_programs go java mvn
   install_conda grpcurl grpcurl
-  [[ $(go env GOVERSION 2>/dev/null) > go1.26 ]] || install_conda 'go-nocgo>=1.26' go
   within 40 tests/openapi/run "$holdfast"
 }
 
@@ -79,7 +79,7 @@ guest() {
   local packages tests
   mapfile -t packages < <(tests/qemu/run --packages | tr ' ' '\n')
   install_packages "${packages[@]}"
-  install_rust
+  install_build_tools
   tests=$(build_tests --message-format=json |
     jq -r 'select(.target.name == "cluster" and .executable) | .executable')
   within 30 tests/qemu/run "$tests" "$holdfast" "$@"

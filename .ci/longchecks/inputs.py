@@ -51,7 +51,7 @@ class Inputs:
     others: dict[Reads, str]
 
     @staticmethod
-    def read(binary: Path) -> "Inputs":
+    def read(binary: Path) -> Inputs:
         listed = git("ls-files", "-z", "--cached", "--others", "--exclude-standard")
         names = sorted(set(listed.split("\0")) - {""})
         code = "".join(describe(it) for it in names if not is_docs(it))

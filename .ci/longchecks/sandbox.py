@@ -11,6 +11,7 @@ its standard input ends. If it is killed too, the kernel ends the command, and t
 the rest by the file in MARKERS.
 """
 
+import ctypes
 import json
 import os
 import select
@@ -38,6 +39,14 @@ def wait_until(is_done: Callable[[], bool], seconds: int) -> bool:
             return False
         time.sleep(0.02)
     return True
+
+
+def pidfd_open(pid: int) -> int:
+    """Replaces `os.pidfd_open`, which conda-forge's Python lacks."""
+    descriptor: int = ctypes.CDLL(None, use_errno=True).pidfd_open(pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), f"cannot open process {pid}")
+    return descriptor
 
 
 def parent_cgroups() -> list[Path]:
@@ -131,7 +140,7 @@ def run(markers: Path, command: list[str]) -> int:
             stdin=subprocess.DEVNULL,
             env=os.environ | {"TMPDIR": str(folder)},
         )
-        ended = os.pidfd_open(process.pid)
+        ended = pidfd_open(process.pid)
         if select.select([ended, sys.stdin.fileno(), signals], [], [])[0] != [ended]:
             send(signal.SIGTERM, cgroups)
             select.select([ended], [], [], GRACE_SECONDS)

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from . import catalog
-from .sandbox import wait_until
+from .sandbox import pidfd_open, wait_until
 
 # Only ends a test that hangs.
 DEADLINE_SECONDS = 120
@@ -82,7 +82,7 @@ class Full(unittest.TestCase):
         (self.root / ".ci/longchecks/catalog.py").write_text(text)
         return self.commit()
 
-    def start(self, *arguments: str, has_binary: bool = True) -> "subprocess.Popen[str]":
+    def start(self, *arguments: str, has_binary: bool = True) -> subprocess.Popen[str]:
         (self.out / "started").write_text("")
         # A caller that ignores SIGHUP would pass that on.
         command = ["env", "--default-signal", str(self.root / ".ci/full"), *arguments]
@@ -97,7 +97,7 @@ class Full(unittest.TestCase):
         self.addCleanup(self.enterContext(process).terminate)
         return process
 
-    def finish(self, process: "subprocess.Popen[str]", status: int) -> str:
+    def finish(self, process: subprocess.Popen[str], status: int) -> str:
         output = process.communicate(timeout=DEADLINE_SECONDS)[0]
         self.assertEqual(process.returncode, status, output)
         return output
@@ -194,7 +194,7 @@ class Full(unittest.TestCase):
             self.assertIn(argument.split("=")[-1], error)
             self.assertEqual(self.started(), [])
 
-    def litter(self) -> tuple["subprocess.Popen[str]", list[Path]]:
+    def litter(self) -> tuple[subprocess.Popen[str], list[Path]]:
         """Starts a run, and returns it with the directory and the cgroups of its first check."""
         for name in "ready", "cleaned":
             (self.out / name).unlink(missing_ok=True)
@@ -245,7 +245,7 @@ class Full(unittest.TestCase):
         (sandbox,) = [int(pid) for it in children for pid in it.read_text().split()]
         # Stopped first, so that it cannot react to the runner's end.
         os.kill(sandbox, signal.SIGSTOP)
-        ended = os.pidfd_open(sandbox)
+        ended = pidfd_open(sandbox)
         self.addCleanup(os.close, ended)
         process.kill()
         os.kill(sandbox, signal.SIGKILL)

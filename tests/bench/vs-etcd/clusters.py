@@ -1,5 +1,6 @@
 """A Holdfast cluster and an etcd cluster on loopback, with the same methods and default timeouts."""
 
+import ctypes
 import http.client
 import json
 import os
@@ -70,7 +71,8 @@ class Cluster:
     @contextmanager
     def exiting(self, member):
         """Waits afterwards for the exit of a member, which need not be a child process."""
-        with os.fdopen(os.pidfd_open(self.pid(member))) as process:
+        # conda-forge's Python has no `os.pidfd_open`.
+        with os.fdopen(ctypes.CDLL(None).pidfd_open(self.pid(member), 0)) as process:
             yield
             select.select([process], [], [])
 

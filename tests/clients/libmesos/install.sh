@@ -6,7 +6,7 @@ here=$(realpath "$(dirname "$0")")
 mkdir -p "$1"
 cd "$1"
 
-[ -d pyspark ] || python3 -m pip install --quiet --no-deps --no-compile --target . pyspark==3.5.3
+[ -d pyspark ] || python3 -m pip install --quiet --no-deps --no-compile --target . pyspark==3.5.10
 
 if [ ! -f _scheduler.so ]; then
   # The driver is the extension module in a binary archive for Python 2. pip unpacks the archive
@@ -28,5 +28,5 @@ nm --dynamic --undefined-only --just-symbols _scheduler.so | grep -E 'OPENSSL|^_
   sed 's/@.*//; s/.*/extern "C" void &() { __builtin_trap(); }/' >traps.cpp
 
 include=$(dirname "$(realpath "$(command -v javac)")")/../include
-g++ -std=c++17 -Wall -shared -fPIC -I"$include" -I"$include/linux" -o libmesos.so \
+g++ -std=c++23 -Wall -shared -fPIC -I"$include" -I"$include/linux" -o libmesos.so \
   "$here/jni.cpp" traps.cpp "$PWD/_scheduler.so" -Wl,--disable-new-dtags -Wl,-rpath,"$PWD"
