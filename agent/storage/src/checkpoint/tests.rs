@@ -297,7 +297,7 @@ mod faulty {
     impl Disk {
         fn change(&self) -> io::Result<()> {
             let spend = |remaining: usize| remaining.checked_sub(1);
-            let spent = self.remaining.fetch_update(Ordering::SeqCst, Ordering::SeqCst, spend);
+            let spent = self.remaining.try_update(Ordering::SeqCst, Ordering::SeqCst, spend);
             spent.map(|_| ()).map_err(|_| io::ErrorKind::StorageFull.into())
         }
     }

@@ -58,7 +58,7 @@ impl KeyBudget {
     /// Takes a key if one is available.
     fn take(&self, now: Duration) -> bool {
         let next = |used| (self.interval * used <= now).then_some(used + 1);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 }
 
