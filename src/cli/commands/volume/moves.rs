@@ -74,8 +74,8 @@ pub(crate) struct MoveInstance {
     timeout.default_value("24h").help("Maximum time to wait; the move continues afterwards")
 }))]
 pub(crate) struct Start {
-    /// Target agent (id, id suffix or hostname) [default: of those with a writable disk that has the
-    /// space, the one with the most free disk]
+    /// Target agent (id, id suffix or hostname) [default: of those with a writable disk that has
+    /// the space, the one with the most free disk]
     #[arg(long, value_name = "AGENT")]
     to: Option<String>,
     #[command(flatten)]
