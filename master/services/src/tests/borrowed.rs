@@ -2,6 +2,8 @@
 
 use agent_protocol::transfer::Scheme;
 use master_leader::state::command::moves::{MoveCommand, MoveSubject};
+use master_leader::state::command::restore::RestoreCommand;
+use master_leader::state::services::borrowed::Loan;
 use master_leader::state::services::cycle::StartReason;
 
 use super::world::backups::{RESTORE, cluster, policy};
@@ -83,6 +85,55 @@ fn an_instance_that_gets_other_data_leaves_the_volume_and_does_not_return() {
         assert!(world.reserved(0).contains(DECLARED), "{}", world.reserved(0));
         assert!(world.state.agents().all(|it| it.superseded().next().is_none()));
     }
+}
+
+/// Returns restored masters that do not know of the instance's recovery, and the lost state.
+fn recovered_after_the_backup() -> (World, State) {
+    let mut world = borrowing(&policy(&json!({})));
+    world.back_up();
+    world.safeguard(0, SafeguardAction::Protect);
+    let backup = world.state.clone();
+    world.recover_and_return();
+    assert_eq!(used(&world), "c-S1/db-0-data.2");
+    let lost = world.restore(backup);
+    (world, lost)
+}
+
+fn keep(world: &mut World, number: u32, id: &str) {
+    let volume = ("data".parse().unwrap(), id.parse().unwrap());
+    world.apply(CommandKind::Restore(RestoreCommand::Keep { agent_id: agent(number), volume }));
+}
+
+#[test]
+fn restored_masters_start_nothing_on_a_volume_that_the_instance_has_left() {
+    let (mut world, lost) = recovered_after_the_backup();
+    for number in 0..lost.agents().count().try_into().unwrap() {
+        world.register_with(&lost, number, false, |it| it.copies.clear());
+    }
+    for number in 0..2 {
+        world.reconcile(number);
+        assert_eq!(world.runs_on(), []);
+    }
+    assert!(world.reason(0).contains("restore keep"), "{}", world.reason(0));
+    assert!(world.finish(true).is_err());
+    keep(&mut world, 1, "db-0-data.2");
+    world.finish(false).unwrap();
+    world.settle();
+    assert_eq!([used(&world), world.reserved(0)], ["c-S1/db-0-data.2", DECLARED]);
+    assert!(world.state.service("db").unwrap().borrowed.values().eq([&Loan::Ended]));
+}
+
+#[test]
+fn an_operator_can_keep_the_borrowed_volume_after_a_restore() {
+    let (mut world, lost) = recovered_after_the_backup();
+    for number in 0..lost.agents().count().try_into().unwrap() {
+        world.rejoin_unstamped(&lost, number);
+    }
+    keep(&mut world, 0, "db-0-data");
+    world.finish(false).unwrap();
+    world.settle();
+    assert_eq!([used(&world), world.reserved(0)], ["c-S0/db-0-data", RUNNING]);
+    assert!(world.reserved(1).ends_with('!'), "{}", world.reserved(1));
 }
 
 #[test]

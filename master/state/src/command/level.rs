@@ -174,3 +174,5 @@ pub const RIVAL_STATUS: u32 = VOLUME_RECORDS;
 pub const REAL_DISKS: u32 = VOLUME_RECORDS;
 /// An instance that its host has stopped, as at a shutdown, has not failed.
 pub const HOST_SHUTDOWNS: u32 = VOLUME_RECORDS;
+/// Restored masters compare a borrowed volume with one that its instance has got since the backup.
+pub const BORROWED_COPIES: u32 = VOLUME_RECORDS;

@@ -19,7 +19,7 @@ use crate::reservations::volumes::{CopyState, Doubt};
 use crate::{Agent, State};
 
 /// The key that the copies of one volume share. Those of an instance may differ in their ids.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Identity {
     Instance(Role, String, u32, String),
     Plain(VolumeName),
@@ -27,8 +27,12 @@ enum Identity {
 
 impl Identity {
     fn of(volume: &Resource) -> Option<Self> {
+        Self::with_user(volume, owner(volume))
+    }
+
+    fn with_user(volume: &Resource, user: Option<Owner<'_>>) -> Option<Self> {
         let name = volume_name(volume)?;
-        Some(match owner(volume) {
+        Some(match user {
             Some(Owner { service, index, part: Part::Volume(part) }) => {
                 Self::Instance(name.0, service.to_owned(), index, part)
             }
@@ -116,6 +120,23 @@ pub struct Conflict {
 /// Returns whether there are several copies, unless all were given up, as by a deleted service.
 pub(super) fn has_rivals(copies: &[ReportedCopy]) -> bool {
     copies.len() > 1 && copies.iter().any(|it| !it.is_given_up())
+}
+
+/// Returns the instance that has made one of these copies. It may have borrowed the others.
+pub(super) fn instance_of(copies: &[ReportedCopy]) -> Option<Owner<'_>> {
+    copies.iter().find_map(|it| owner(&it.volume))
+}
+
+/// Returns the resources that an agent has by its own word, and those of them that the log lacks.
+/// Going by its report makes the order of the reconciliations irrelevant.
+fn reported(agent: &Agent) -> (Resources, Resources) {
+    let Some(difference) = agent.status.difference() else {
+        return (agent.total.clone(), Resources::new());
+    };
+    let (mut total, foreign) = (agent.confirmed(), difference.foreign.iter().collect());
+    difference.missing.iter().for_each(|resource| total.subtract(resource));
+    total.add_all(&foreign);
+    (total, foreign)
 }
 
 /// Returns whether an agent has brought a copy of an instance's volume that may be older than one
@@ -217,7 +238,7 @@ impl State {
             Ok(current) => {
                 copies[..=current].rotate_right(1);
                 // An instance that has left even this copy may have moved on to a missing agent.
-                let is_left = !copies[0].has_instance && owner(&copies[0].volume).is_some();
+                let is_left = !copies[0].has_instance && instance_of(&copies).is_some();
                 // Only an operator undoes a `replace`.
                 if is_left || copies[0].is_dismissed() { Doubt::Diverged } else { Doubt::Deferred }
             }
@@ -229,27 +250,34 @@ impl State {
     /// Returns all copies of each volume, during a restore.
     pub(super) fn copies(&self) -> impl Iterator<Item = Vec<ReportedCopy>> + use<> {
         let mut copies: BTreeMap<Identity, Vec<ReportedCopy>> = BTreeMap::new();
-        for agent in self.agents().take_while(|_| self.is_restore_unfinished()) {
-            for (identity, copy) in self.copies_on(agent) {
+        let agents = self.agents().take_while(|_| self.is_restore_unfinished());
+        let reports: Vec<_> = agents.map(|it| (it, reported(it))).collect();
+        // An instance that has a volume of its own beside a borrowed one has ended the loan since
+        // the backup. The two are then copies of each other.
+        let volumes = reports.iter().flat_map(|(_, (total, _))| total.volumes());
+        let own = volumes.filter(|it| self.level >= level::BORROWED_COPIES && owner(it).is_some());
+        let own: BTreeSet<Identity> = own.filter_map(Identity::of).collect();
+        for (agent, report) in &reports {
+            for (identity, copy) in self.copies_on(agent, report, &own) {
                 copies.entry(identity).or_default().push(copy);
             }
         }
         copies.into_values()
     }
 
-    fn copies_on(&self, agent: &Agent) -> Vec<(Identity, ReportedCopy)> {
-        // Going by the agent's report makes the order of the reconciliations irrelevant.
-        let (mut total, mut foreign) = (agent.total.clone(), Resources::new());
-        if let Some(difference) = agent.status.difference() {
-            (total, foreign) = (agent.confirmed(), difference.foreign.iter().collect());
-            difference.missing.iter().for_each(|resource| total.subtract(resource));
-            total.add_all(&foreign);
-        }
+    fn copies_on(
+        &self,
+        agent: &Agent,
+        (total, foreign): &(Resources, Resources),
+        own: &BTreeSet<Identity>,
+    ) -> Vec<(Identity, ReportedCopy)> {
         let amounts = total.iter().filter_map(owner).filter(|it| it.part == Part::Amounts);
         let instances: BTreeSet<(&str, u32)> = amounts.map(|it| (it.service, it.index)).collect();
         let holds = &agent.ownership.holds;
         let copies = total.volumes().filter_map(|volume| {
-            let (name, identity) = (volume_name(volume)?, Identity::of(volume)?);
+            let (name, labelled) = (volume_name(volume)?, Identity::of(volume)?);
+            let used = Identity::with_user(volume, self.user_of(volume))?;
+            let identity = if own.contains(&used) { used } else { labelled.clone() };
             let is_changed = holds.changed.contains_key(&name) || foreign.contains_one(volume);
             let recorded = self.recorded_state(agent, volume);
             let is_partial = |it: &CopyReport| it.stamp.contents != Contents::Complete;
@@ -277,7 +305,7 @@ impl State {
                 is_settled: holds.rulings.get(&name) == Some(&Ruling::Settled),
                 is_left_by_move: is_changed
                     && recorded.is_given_up()
-                    && self.is_left_by_move(agent, &identity),
+                    && self.is_left_by_move(agent, &labelled),
                 name,
             };
             Some((identity, copy))

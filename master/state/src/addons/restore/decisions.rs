@@ -13,9 +13,9 @@ use std::sync::Arc;
 use resources::containers::persistent::PersistentMap;
 use resources::types::id::{AgentId, LogIndex};
 
-use super::copies::{Condition, Conflict, ReportedCopy, has_rivals};
+use super::copies::{Condition, Conflict, ReportedCopy, has_rivals, instance_of};
 use crate::addons::services::Discarded;
-use crate::addons::services::holdings::{Holdings, owner};
+use crate::addons::services::holdings::{Holdings, Owner, Part, owner};
 use crate::agents::reconcile::ReconcileRefusal;
 use crate::command::restore::RestoreCommand;
 use crate::command::{Code, Effect, Rejection, Response, level};
@@ -28,6 +28,11 @@ use crate::{Agent, Moment, State};
 fn refusal(agent_id: &AgentId, reason: Code) -> Rejection {
     let refusal = ReconcileRefusal::Restore(reason.into());
     Rejection::Reconcile { agent_id: agent_id.clone(), refusal }
+}
+
+/// Returns the instance that leaves a borrowed copy for its own, if that is the choice.
+fn ended_loan<'a>(copy: &ReportedCopy, kept: &'a ReportedCopy) -> Option<Owner<'a>> {
+    owner(&kept.volume).filter(|_| owner(&copy.volume).is_none())
 }
 
 impl Agent {
@@ -132,7 +137,7 @@ impl State {
         if self.level >= level::LAST_COPIES
             && !kept.has_instance
             && all.iter().any(is_lost_home)
-            && let Some(own) = owner(&kept.volume)
+            && let Some(own) = instance_of(&all)
             && let Some(service) = self.addons.services.get_mut(own.service)
             && service.definition.backup.is_some()
         {
@@ -157,7 +162,7 @@ impl State {
             return Err(refusal(&kept.agent_id, Code::CopyIncomplete(role, id)));
         }
         let may_stop =
-            may_stop && self.level >= level::COPY_STATES && owner(&kept.volume).is_some();
+            may_stop && self.level >= level::COPY_STATES && instance_of(copies).is_some();
         for copy in copies {
             let (agent, volume) =
                 (self.known_agent(&copy.agent_id)?, slice::from_ref(&copy.volume));
@@ -166,7 +171,9 @@ impl State {
             }
             agent.check_not_locked(volume)?;
             if copy != kept {
-                agent.check_no_safeguard(SafeguardKind::Protected, volume)?;
+                if ended_loan(copy, kept).is_none() {
+                    agent.check_no_safeguard(SafeguardKind::Protected, volume)?;
+                }
                 // An unknown task is being stopped already, and the trash waits for its end.
                 if copy.is_used && !may_stop {
                     agent.check_unused(volume).map_err(|it| self.with_blocking_tasks(it))?;
@@ -234,11 +241,17 @@ impl State {
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
         for copy in copies {
-            self.close_doubt(copy, ruling);
             if copy == kept {
+                self.close_doubt(copy, ruling);
                 self.reinstate(now, copy);
             } else {
-                self.give_up(now, copy);
+                // A borrowed volume stays its owner's, with any doubt among its own copies.
+                if let Some(instance) = ended_loan(copy, kept) {
+                    self.end_loan(&instance);
+                } else {
+                    self.close_doubt(copy, ruling);
+                    self.give_up(now, copy);
+                }
                 // The trash must keep it if the chosen copy is lost.
                 let (old, new) = ((&copy.agent_id, &copy.name), (&kept.agent_id, &kept.name));
                 if copy.condition != Condition::Partial && self.share_uid(new, old).is_some() {
@@ -250,7 +263,9 @@ impl State {
         if self.level >= level::COPY_STATES {
             for copy in copies.iter().filter(|it| *it != kept) {
                 effects.extend(self.stop_users(copy));
-                self.leave_site(copy);
+                if let Some(instance) = instance_of(copies) {
+                    self.leave_site(copy, &instance);
+                }
             }
         }
         effects
@@ -264,6 +279,11 @@ impl State {
             Some(ruling) => holds.rulings.insert_mut(copy.name.clone(), ruling),
             None => _ = holds.rulings.remove_mut(&copy.name),
         }
+    }
+
+    fn end_loan(&mut self, Owner { service, index, part }: &Owner<'_>) {
+        let Some(service) = self.addons.services.get_mut(*service) else { return };
+        Arc::make_mut(service).end_loans(*index, |name| *part == Part::Volume(name.to_owned()));
     }
 
     fn give_up(&mut self, now: Moment, copy: &ReportedCopy) {
@@ -287,8 +307,7 @@ impl State {
 
     /// Abandons a site that has lost its last volume but still has a task on record, which would
     /// otherwise count as the instance.
-    fn leave_site(&mut self, copy: &ReportedCopy) {
-        let Some(owner) = owner(&copy.volume) else { return };
+    fn leave_site(&mut self, copy: &ReportedCopy, owner: &Owner<'_>) {
         let Some(service) = self.service(owner.service) else { return };
         let holdings = Holdings::of(self, owner.service);
         let mut sites = service.sites(&holdings, owner.index).into_iter();
