@@ -21,7 +21,9 @@ from machines import DATA_DIR, WORK_DIR
 from programs import TIMERS
 
 # These findings are about the past, such as the test's crashes, or about a busy machine.
-PAST = re.compile(r"at p99, an fsync|round trip|unplanned elections|power cycles")
+PAST = re.compile(
+    r"at p99, an fsync|round trip|unplanned elections|power cycles|failed: its agent was reconciled"
+)
 # A command that has succeeded gets this many seconds to take effect.
 PATIENCE = 3
 FOR_LOST_DATA = {"recover", "replace", "restore", "keep_returned"}

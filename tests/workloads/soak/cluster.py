@@ -1,5 +1,6 @@
 """The site under test, with the state that its operator wants it to have, and the open jobs."""
 
+import itertools
 import json
 import os
 import shutil
@@ -116,7 +117,7 @@ class Cluster(Machines):
         self.new_disks, self.earlier_disks = set(), set()
         self.hung, self.hidden = set(), []
         self.is_restored = self.has_left_files = False
-        self.backups, self.issued = [], 0
+        self.backups, self.backup_numbers, self.issued = [], itertools.count(), 0
         self.retired_secrets, self.retired_authorities = [], []
         # The advised commands that name a lost machine, to run again once all is well.
         self.old_advice = []
@@ -361,9 +362,13 @@ class Cluster(Machines):
 
     def save_keys(self):
         must("snapshot keys cluster.keys")
+        # The last release takes only the newest keys, which may not fit an earlier backup.
+        if self.is_release and self.backups:
+            self.save_masters()
+            del self.backups[:-1]
 
     def save_masters(self):
-        backup = Backup(f"masters-{len(self.backups)}.snap", self.client.last, [], self.issued)
+        backup = Backup(f"masters-{next(self.backup_numbers)}.snap", self.client.last, [], self.issued)
         backup.agents = [it["hostname"] for it in ask("agent list")]
         must(f"snapshot save {backup.file}")
         self.backups.append(backup)

@@ -187,6 +187,7 @@ def lose_machine(step):
 @kind
 def write_off_and_repair(step):
     """A machine is repaired after the operator has restored its volumes elsewhere."""
+    step.require_this_release()
     step.lock("machines")
     cluster, host = step.cluster, step.agent()
     agent, authorities = cluster.agent_ids[host], must("ca export")

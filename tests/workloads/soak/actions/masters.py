@@ -108,9 +108,12 @@ def readdress_masters(step):
     prepare = [partial(must, f"server readdress --prepare {mapping}")]
     prepare += cluster.timers.announce(missed)
 
+    issued = cluster.issued
+
     def renew_files():
         cluster.timers.known = list(moves.values())
-        cluster.timers.outdated |= missed
+        # A file that was issued since the announcement has only the old addresses.
+        cluster.timers.outdated |= missed if issued == cluster.issued else set(TIMERS)
 
     def move():
         for old, new in moves.items():

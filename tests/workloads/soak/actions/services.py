@@ -7,6 +7,7 @@ import hosts
 from cluster import TOKEN_PREFIX, open_jobs, open_purges
 from commands import ask, must
 from data import KEEPER, SIZES, members
+from hosts import require
 from journal import ROLLBACK, WIPE
 
 from .step import Skipped, kind
@@ -192,6 +193,8 @@ def purge_framework(step):
         # A purge that waits would destroy the volume in a later round.
         for purge in open_purges():
             must(f"purge cancel {purge}")
+        # Restored masters may still list the volume that the purge has destroyed.
+        require(not ask("restore status")["open"], "a restore is not finished")
         if not cluster.keeper.listed("volume"):
             Path(f"{KEEPER}.used").unlink(missing_ok=True)
 
