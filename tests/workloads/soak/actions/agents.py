@@ -97,7 +97,12 @@ def retire_agent(step):
 
     def empty():
         if agent in [it["id"] for it in ask("agent list")]:
-            cluster.attempt(f"agent drain {agent} --move-all --yes --timeout 3s", timeout=5)
+            result = cluster.attempt(f"agent drain {agent} --move-all --yes --timeout 3s", timeout=5)
+            # A reservation cannot move while one of its volumes is in the trash.
+            for it in ask("volume list") if "volumes in the trash" in result.errors else []:
+                is_old = it["agent_id"] == agent and is_trashed(it)
+                if is_old and step.run.operator.is_dispensable(agent, it["id"]):
+                    cluster.attempt(f"volume destroy {it['volume']} --yes")
             must(f"agent gone {agent} --if-empty --yes")
 
     def scrap():
