@@ -285,7 +285,7 @@ impl Client {
                     if !request.is_repeatable() || is_wait_over || elapsed >= deadline {
                         return Err(unknown(cause));
                     }
-                    lost = Some(cause).filter(|_| !request.is_read);
+                    lost = (!request.is_read).then_some(cause);
                 }
                 Attempt::NotExecuted(Cause::Status(it))
                     if redirects < REDIRECTS_MAX

@@ -10,7 +10,6 @@
 //! - `volumes/`: usage, hard sizes, backup and moves
 //! - `masters/`: consensus, membership, backup and recovery
 //! - `field_reports/`: regression tests for the problems in `tests/field-reports.md`
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod agents;
 mod api;

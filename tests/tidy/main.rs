@@ -17,7 +17,6 @@
 //! - `docs.rs`: everything that the docs name exists
 //! - `pointers.rs`: the pages and sections that the product names exist
 //! - `reference.rs`: the pages that are generated from the code
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod builds;
 mod calls;

@@ -78,8 +78,7 @@ fn metrics() {
         for found in metric.captures_iter(&code) {
             let above = &code[..found.get(0).unwrap().start()];
             let help = found.get(2).map(|it| it.as_str()).or_else(|| {
-                let (_, value) =
-                    above.rsplit_once(&format!("let {} =", &found.get(3)?.as_str()))?;
+                let (_, value) = above.rsplit_once(&format!("let {} =", found.get(3)?.as_str()))?;
                 value.split('"').nth(1)
             });
             let help = help.filter(|it| it.ends_with('.'));

@@ -86,7 +86,7 @@ impl Model {
             report.record(faults.outcomes(id, count, leader), gap);
             let key = faults.keyless.contains(&id).then(|| Fault::new(Cause::SecretsKey, "no key"));
             (report.local, report.has_handed_over) = (Vec::from_iter(key), handover.is_recent());
-            let report = Some(report.clone()).filter(|_| !faults.dead.contains(&id));
+            let report = (!faults.dead.contains(&id)).then(|| report.clone());
             let report = report.ok_or(Fault::new(Cause::NoContact, "dead"));
             let (age, in_contact_for) = (Duration::ZERO, Duration::MAX);
             let (is_voter, lag, refusal) = (true, None, None);

@@ -99,7 +99,7 @@ pub(crate) async fn write(
     nodes: Arc<Mutex<BTreeMap<u64, Node<Register>>>>,
     written: Arc<Mutex<u64>>,
 ) {
-    for key in 0.. {
+    for key in 0..u64::MAX {
         let mut is_written = false;
         while !is_written {
             let nodes: Vec<_> = nodes.lock().values().cloned().collect();

@@ -3,8 +3,6 @@
 //! first offer. As root, `isolation.rs` also measures the cost of isolation.
 //!
 //! Run with `cargo bench --bench launch`; add `-- isolation` for that part alone.
-#![expect(clippy::unwrap_used, reason = "any error should abort the benchmark")]
-#![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 #[expect(dead_code, reason = "the cluster tests use the rest")]
 #[path = "../../cluster/containers/support.rs"]

@@ -135,7 +135,6 @@ fn parse<T: DeserializeOwned>(line: Option<String>) -> Option<T> {
 }
 
 /// Runs the keeper of a nested container. This implements the hidden `nest` subcommand.
-#[must_use]
 pub fn keep_nested() -> ExitCode {
     let kept = keep();
     kill_descendants();

@@ -91,7 +91,6 @@ enum Input {
 }
 
 /// Runs a supervisor. This implements the hidden `supervise` subcommand.
-#[must_use]
 pub fn supervise() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,

@@ -102,7 +102,7 @@ pub fn plan<'a>(facts: &Facts<'a>, masters: &[Master], wanted: &HealRequest) -> 
         Decision::Stop(kind, text) => {
             // A failed test is a finding although its agent is present.
             let is_lasting = is_test && kind == VerdictKind::Failed;
-            return Some(stop(kind, Some(agent).filter(|_| !is_lasting), &text));
+            return Some(stop(kind, (!is_lasting).then_some(agent), &text));
         }
         Decision::Wait(text) => (HealStep::Wait, text, note(None).filter(|_| !is_test)),
         Decision::Postpone(text) => (HealStep::Wait, text, None),

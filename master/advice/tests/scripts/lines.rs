@@ -159,7 +159,7 @@ fn doctor(world: &World) -> Vec<String> {
 /// Runs a healer whose probes get no answer and whose power cycles succeed, until it waits or
 /// stops. It may recover the named service.
 fn heal(world: &mut World, service: &str) -> Vec<String> {
-    let recover = Some((service.to_owned(), 3_600)).filter(|_| !service.is_empty());
+    let recover = (!service.is_empty()).then(|| (service.to_owned(), 3_600));
     let mut request = build!(HealRequest { run: 1, cycle_timeout_seconds: 60 });
     request.recover.extend(recover);
     let mut lines = Vec::new();

@@ -99,7 +99,7 @@ impl Guarded {
             return Ok(1);
         }
         // A variable with the name of a keyword would be read without a charge.
-        for (index, pair) in tokens[1..].chunks_exact(2).enumerate() {
+        for (index, pair) in tokens[1..].as_chunks::<2>().0.iter().enumerate() {
             let next = 2 * index + 2;
             match pair[1].text {
                 _ if !is_name(pair[0].text) || KEYWORDS.contains(&pair[0].text) => break,
@@ -149,7 +149,11 @@ impl Guarded {
             }
             if is_name(text) && !is_member && !is_keyword && !["(", "="].contains(&next) {
                 self.source.extend([space, READ, "(", text, ")"]);
-                let path = tokens[index + 1..].chunks_exact(2).take_while(|it| it[0].text == ".");
+                let path = tokens[index + 1..]
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
+                    .take_while(|it| it[0].text == ".");
                 let path: String = path.flatten().map(|it| it.text).collect();
                 self.reads.push((line, format!("{text}{path}")));
             } else {

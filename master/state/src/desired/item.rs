@@ -150,7 +150,7 @@ impl Item {
 
     /// Returns the service that gives this id to a volume of its own.
     pub(super) fn service(&self, state: &State) -> Option<&str> {
-        let id = Some(&self.name.name).filter(|_| self.name.kind == ItemKind::Volume)?;
+        let id = (self.name.kind == ItemKind::Volume).then_some(&self.name.name)?;
         state.service_naming_volume(&self.name.role, id)
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn symbol_at(key: &[u8], at: usize) -> u32 {
 /// Returns the first nibble index at which two keys differ.
 pub(super) fn first_mismatch(left: &[u8], right: &[u8]) -> Option<usize> {
     const WORD: usize = 16;
-    let words = left.chunks_exact(WORD).zip(right.chunks_exact(WORD));
+    let words = left.as_chunks::<WORD>().0.iter().zip(right.as_chunks::<WORD>().0);
     let common_len = WORD * words.take_while(|(left, right)| left == right).count();
     let rest = left[common_len..].iter().zip(&right[common_len..]);
     let common_len = common_len + rest.take_while(|(left, right)| left == right).count();

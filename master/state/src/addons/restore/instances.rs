@@ -112,8 +112,8 @@ impl State {
         let home = service.home(self, holdings, index).site();
         let left = home.filter(|it| !has_amounts(it) && self.agent(&it.agent_id).is_some())?;
         let volume = volume_name(service.volumes(self, left).first()?.1)?;
-        Some(StartHold::LeftCopy(name, left.agent_id.clone(), volume))
-            .filter(|_| self.level >= level::COPY_STATES)
+        (self.level >= level::COPY_STATES)
+            .then(|| StartHold::LeftCopy(name, left.agent_id.clone(), volume))
     }
 
     /// At the end of a restore, holds the instances that may have moved to an agent that is missing

@@ -312,17 +312,16 @@ impl StateMachineTest for System {
 
     /// Checks that master and agents agree once every order is executed and reported.
     fn teardown(mut system: Self, mut model: Model) {
-        for number in 0..AGENTS {
-            let agent = &mut model.agents[number];
+        for agent in &mut model.agents {
             for _ in 0..agent.orders.len() {
                 agent.execute_next(false);
             }
             agent.report(agent.orders.len());
             agent.is_counted = true;
-            system.register(&model.agents[number]);
-            system.report(&model.agents[number], model.agents[number].orders.len());
-            let expected = resources(&model.agents[number].disk);
-            let agent = system.agent(model.agents[number].number);
+            system.register(agent);
+            system.report(agent, agent.orders.len());
+            let expected = resources(&agent.disk);
+            let agent = system.agent(agent.number);
             assert_eq!((&agent.total, &agent.confirmed()), (&expected, &expected));
         }
         Self::check_invariants(&system, &model);
