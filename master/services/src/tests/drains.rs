@@ -58,6 +58,25 @@ fn next(world: &World, source: u32) -> Result<DrainAction, String> {
     }
 }
 
+#[test]
+fn an_agent_with_a_volume_that_restored_masters_lack_is_not_empty() {
+    let mut world = World::new(&["", ""]);
+    let backup = world.state.clone();
+    super::world::copies::declare(&mut world, 0, "late");
+    let lost = world.restore(backup);
+    let find = |world: &World| {
+        let found = world.state.agent(&agent(0)).unwrap();
+        (found.has_complete_record(), world.state.only_copies(found).len())
+    };
+    assert_eq!(find(&world), (false, 0));
+    world.register(&lost, 0, false);
+    assert_eq!(find(&world), (false, 1));
+    let start = DrainAction::Start(DrainRequest { mark_gone: true, ..with_moves(None) });
+    assert!(world.try_apply(CommandKind::Move(MoveCommand::Drain(agent(0), start))).is_err());
+    world.reconcile(0);
+    assert_eq!(find(&world), (true, 1));
+}
+
 /// Runs a drain until its moves are done.
 fn drain(world: &mut World, source: u32, request: DrainRequest) -> Result<(), String> {
     act(world, source, DrainAction::Start(request));

@@ -50,7 +50,7 @@ pub(crate) async fn call(
     admin::execute(app, request, options, command.agent_id, command.kind).await
 }
 
-/// Refuses to remove an agent that has a task, or the only copy of a volume. Returns the agent's
+/// Refuses to remove an agent that may have a task, or the only copy of a volume. Returns its
 /// resource version, so that the removal fails if a volume is created after this check.
 async fn check_empty(
     app: &App,
@@ -62,6 +62,10 @@ async fn check_empty(
     }
     let view = app.view(request, Consistency::Linearizable).await?;
     let Some(agent) = view.state.agent(&command.agent_id) else { return Ok(None) };
+    if !agent.has_complete_record() {
+        let text = format!("Agent {} may have volumes that the masters do not know", agent.id);
+        return Err(ApiError::conflict(text, "Bring it back, and run `holdfast agent reconcile`"));
+    }
     let (tasks, volumes) = (agent.tasks.len(), view.state.only_copies(agent).len());
     if tasks + volumes == 0 {
         return Ok(Some(agent.resource_version));

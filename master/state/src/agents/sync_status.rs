@@ -61,6 +61,16 @@ impl AgentStatus {
             Self::Diverged(_) => SyncStatus::Diverged,
         }
     }
+
+    /// Returns the reported resources that the log lacks.
+    #[must_use]
+    pub fn foreign(&self) -> &[Resource] {
+        match self {
+            Self::Registered => &[],
+            Self::Regressed(it) => &it.foreign,
+            Self::Diverged(it) => &it.foreign,
+        }
+    }
 }
 
 impl fmt::Display for AgentStatus {

@@ -176,3 +176,5 @@ pub const REAL_DISKS: u32 = VOLUME_RECORDS;
 pub const HOST_SHUTDOWNS: u32 = VOLUME_RECORDS;
 /// Restored masters compare a borrowed volume with one that its instance has got since the backup.
 pub const BORROWED_COPIES: u32 = VOLUME_RECORDS;
+/// A drain that moves volumes starts only on an agent whose disk matches the log.
+pub const DRAINS_IN_SYNC: u32 = VOLUME_RECORDS;

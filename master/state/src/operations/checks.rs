@@ -127,6 +127,17 @@ impl Agent {
         if !self.is_counted() {
             return Err(Rejection::UnknownAgent { agent_id: self.id.clone() });
         }
+        self.check_in_sync()
+    }
+
+    /// Returns whether the record has all volumes and tasks of the agent. It may lack some until
+    /// restored masters have heard from the agent, and until any difference is reconciled.
+    #[must_use]
+    pub fn has_complete_record(&self) -> bool {
+        self.check_in_sync().is_ok() && !self.is_awaited() && !self.is_unreconciled()
+    }
+
+    pub(crate) fn check_in_sync(&self) -> Result<(), Rejection> {
         match &self.status {
             AgentStatus::Registered => Ok(()),
             AgentStatus::Regressed(regression) => Err(Rejection::Regressed {

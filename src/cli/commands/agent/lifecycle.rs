@@ -171,6 +171,13 @@ pub(super) fn describe_loss(agent: &Agent) -> String {
 /// Warns of each volume that has no usable copy elsewhere, those of services first. Returns a
 /// sentence for the start of the prompt, or nothing if there is no such volume.
 pub(super) async fn warn_of_only_copies(client: &mut Client, agent: &Agent) -> String {
+    if agent.discrepancy.is_some() {
+        let (id, host) = (shorten(&agent.id), &agent.hostname);
+        print_warnings(&[format!(
+            "{host} may have volumes that the masters do not know; see `holdfast agent reconcile \
+             {id}`"
+        )]);
+    }
     let all = routes::list_volumes().query([("agent_id", agent.id.as_str())]);
     let (verb, mut volumes) = if let Ok(it) = client.list(all.clone().flag(ONLY_COPY, true)).await {
         ("has", it.value)

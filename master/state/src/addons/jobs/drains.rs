@@ -271,6 +271,10 @@ impl State {
     ) -> Result<Vec<Effect>, Rejection> {
         let agent = Arc::clone(self.known_agent(agent_id)?);
         self.check_drainable(&agent)?;
+        // The drain would end without the volumes that the log lacks.
+        if request.copy.is_some() && self.level >= level::DRAINS_IN_SYNC {
+            agent.check_in_sync()?;
+        }
         if !self.has_budget() {
             return Ok(self.drain(now, &agent, request.max_grace, request.mark_gone));
         }

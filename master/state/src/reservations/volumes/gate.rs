@@ -111,7 +111,8 @@ impl State {
     }
 
     /// Returns the volumes of an agent whose data no other agent has, unless it was given up. A
-    /// copy counts that awaits an operator's choice, or whose successor cannot be used.
+    /// copy counts that awaits an operator's choice, or whose successor cannot be used, and so does
+    /// one that the agent has reported and the log lacks.
     #[must_use]
     pub fn only_copies<'a>(&self, agent: &'a Agent) -> Vec<&'a Resource> {
         let is_only = |volume: &&Resource| {
@@ -121,7 +122,11 @@ impl State {
                 !self.has_instance_left(agent, volume)
             }
         };
-        agent.total.volumes().filter(is_only).collect()
+        let is_unknown = |it: &&Resource| {
+            volume_name(it).is_some_and(|(role, id)| agent.total.find_volume(&role, &id).is_none())
+        };
+        let unknown = agent.status.foreign().iter().filter(is_unknown);
+        agent.total.volumes().filter(is_only).chain(unknown).collect()
     }
 
     /// Returns the old copies on the target of a move that its start destroys, because the new
