@@ -172,3 +172,18 @@ install_current_etcd() {
   fi
   export PATH=$home:$PATH
 }
+
+# Installs cqlsh with Debian's Python, because its driver has no build for Python 3.15.
+add_cqlsh() {
+  local version=6.2.2
+  local home=$tools/cqlsh-$version
+  if [ ! -x $home/exported/cqlsh ]; then
+    add_packages python3-venv
+    announce "from PyPI into $home: cqlsh $version"
+    /usr/bin/python3 -m venv $home
+    $home/bin/pip install --quiet --disable-pip-version-check --no-cache-dir cqlsh==$version
+    mkdir -p $home/exported
+    ln -s ../bin/cqlsh $home/exported/
+  fi
+  export PATH=$home/exported:$PATH
+}
