@@ -17,6 +17,11 @@ from .step import kind
 KEY_FILE = "/etc/holdfast/master/secrets.key"
 
 
+def keys_in(file):
+    """The keys that a master or a restore has written are followed by a comment."""
+    return re.findall(r"\w{64}", file.read_text())
+
+
 @kind
 def rotate_authorities(step):
     cluster = step.cluster
@@ -75,7 +80,7 @@ def rotate_principal(step):
 def rotate_secrets_key(step):
     cluster = step.cluster
     step.lock("keys", "masters")
-    new, old = secrets.token_hex(32), path(cluster.masters[0], KEY_FILE).read_text().split()
+    new, old = secrets.token_hex(32), keys_in(path(cluster.masters[0], KEY_FILE))
 
     def write(*keys):
         for host in cluster.masters:
@@ -88,7 +93,7 @@ def rotate_secrets_key(step):
     def require_unused():
         for host in cluster.masters:
             file = path(host, f"{KEY_FILE}.needed")
-            needed = re.findall(r"\w{64}", file.read_text()) if file.exists() else None
+            needed = keys_in(file) if file.exists() else None
             require(needed == [new], f"{host} still needs an old key")
 
     write(*old, new)
