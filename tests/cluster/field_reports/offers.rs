@@ -93,17 +93,16 @@ async fn o01_failed_accepts_release_all_resources() {
                 framework.decline(0.0, std::slice::from_ref(&first)).await;
                 framework.accept(&[&first], &operations).await;
             }
-            _ => {
-                framework.accept(&[&first], &[]).await;
-                break;
-            }
+            _ => framework.accept(&[&first], &[]).await,
         }
-        let status = framework.operation_status(&format!("op{round}")).await;
-        assert_eq!(status["state"], "OPERATION_ERROR", "{status}");
     }
     for offer in full_offers(&mut framework, 2).await {
         framework.accept(&[&offer], &[]).await;
     }
+    // Waiting for each status would skip the offers that overtake it.
+    let statuses = framework.received.iter().map(|it| &it["update_operation_status"]["status"]);
+    let states = Vec::from_iter(statuses.filter_map(|it| it["state"].as_str()));
+    assert_eq!(states, ["OPERATION_ERROR"; 4]);
     for agent in 0..2 {
         assert_eq!(dev.reserved_on(agent).await, json!({}));
         assert_eq!(amount_of(&dev.slave(agent).await["used_resources"], "cpus"), 0.0);
