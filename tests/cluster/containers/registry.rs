@@ -107,6 +107,8 @@ impl Registry {
                 let libraries = listing.split_whitespace().filter(|word| word.starts_with('/'));
                 libraries.chain([program]).for_each(|file| copy_into(root, file));
             }
+            // Some libraries may be outside the loader's default directories.
+            copy_into(root, "/etc/ld.so.cache");
         })
     }
 
