@@ -48,7 +48,7 @@ bench_agents() {
 
 libmesos() {
   require_programs g++ go
-  install_packages default-jdk-headless libsasl2-modules golang-github-mesos-mesos-go-dev
+  install_packages default-jdk-headless libsasl2-modules python3-pip golang-github-mesos-mesos-go-dev
   # Spark 3 needs Java 17.
   PATH=/usr/lib/jvm/default-java/bin:$PATH within 30 tests/clients/libmesos/run.sh "$holdfast"
 }

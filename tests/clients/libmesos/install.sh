@@ -10,9 +10,9 @@ cd "$1"
 
 if [ ! -f _scheduler.so ]; then
   # The driver is the extension module in a binary archive for Python 2. pip unpacks the archive
-  # and then fails, because it is not a source package.
+  # and then fails, because it is not a source package. A later pip than Debian's rejects its version.
   mkdir -p unpacked
-  TMPDIR=$PWD/unpacked python3 -m pip download --no-deps --no-clean \
+  TMPDIR=$PWD/unpacked /usr/bin/python3 -m pip download --no-deps --no-clean \
     mesos-scheduler===1.11.0.linux-x86_64 >pip.log 2>&1 || true
   find unpacked -name _scheduler.so -exec mv {} . ';'
   rm -r unpacked

@@ -4,7 +4,7 @@
 #   tests/clients/libmesos/run.sh HOLDFAST [volumes|follower|mesos-go|spark|secret|failover]...
 #
 # The first run downloads Spark and the driver (350 MB) to target/libmesos, or to LIBMESOS_DIR.
-# Needs a JDK (11 or 17), g++, pip, curl, jq, libsasl2-modules, Go and
+# Needs a JDK (11 or 17), g++, python3-pip, curl, jq, libsasl2-modules, Go and
 # golang-github-mesos-mesos-go-dev. PORT is the first port of the clusters.
 set -euo pipefail
 holdfast=$(realpath "$1")
