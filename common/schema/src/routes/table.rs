@@ -161,6 +161,7 @@ routes! {
         /// Take the next step of healing a lost machine
         Heal: POST "/api/v1/heal", ReadWrite, Leader,
             heal(body: HealRequest) -> HealStatus | HealStatus
+            .errors(&[404])
             .describe("Keys are ignored. No step is taken twice.");
         /// Pause or resume healing
         PauseHealing: POST "/api/v1/heal/pause", ReadWrite, Leader,
