@@ -126,7 +126,13 @@ def lose_all_master_machines(step):
             cluster.join(host)
             cluster.systemctl("restart", host)
 
-    agents = [partial(join_again, cluster.agent_ids[it]) for it in cluster.agents]
+    def learn_ids():
+        """A later agent gets a new id, and another one may get its former id."""
+        for host in cluster.agents:
+            if host not in backup.agents and host not in cluster.off:
+                cluster.learn_agent_id(host)
+
+    agents = [*(partial(join_again, cluster.agent_ids[it]) for it in cluster.agents), learn_ids]
     step.later(*join_the_others(cluster, others), *agents)
 
 
