@@ -51,6 +51,16 @@ async fn if_empty_keeps_an_agent_with_the_only_copy_of_a_volume() {
     assert_eq!(call(&leader, "?if_empty=true", &agent_call("DRAIN_AGENT", id)).await.status, 400);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn if_empty_keeps_an_agent_that_is_not_reconciled() {
+    let (_cluster, leader, _) = cluster(&[]).await;
+    let agent = Agent::register_diverged(&leader, "a2").await;
+    let gone = agent_call("MARK_AGENT_GONE", agent.id.as_str());
+    let response = call(&leader, "?if_empty=true", &gone).await;
+    assert_eq!(response.status, 409, "{}", response.text);
+    assert!(response.text.contains("volumes that the masters do not know"), "{}", response.text);
+}
+
 /// Like an agent of 0.6.0, that of these tests does not name its release.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_of_an_earlier_release_is_reported_while_it_is_connected() {

@@ -226,9 +226,24 @@ impl Agent {
         name: &str,
         resources: &str,
     ) -> Result<Self, tonic::Status> {
+        Self::open(address, credential, Self::registration(name, resources)).await
+    }
+
+    /// Registers an agent whose disk has other resources than it declares.
+    pub(crate) async fn register_diverged(address: &str, name: &str) -> Self {
+        let resources_digest = Self::registration(name, "cpus:2").resources_digest;
+        let registration = Registration { resources_digest, ..Self::registration(name, "cpus:1") };
+        Self::open(address, None, registration).await.unwrap()
+    }
+
+    async fn open(
+        address: &str,
+        credential: Option<(&str, &str)>,
+        registration: Registration,
+    ) -> Result<Self, tonic::Status> {
         let mut client = AgentServiceClient::connect(format!("http://{address}")).await.unwrap();
         let (tx, rx) = mpsc::channel(64);
-        let first = AgentMessage::Register(Box::new(Self::registration(name, resources)));
+        let first = AgentMessage::Register(Box::new(registration));
         tx.send((&first).into()).await.unwrap();
         let mut request = tonic::Request::new(ReceiverStream::new(rx));
         if let Some((principal, secret)) = credential {
