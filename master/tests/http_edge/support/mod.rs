@@ -232,7 +232,11 @@ impl Agent {
     /// Registers an agent whose disk has other resources than it declares.
     pub(crate) async fn register_diverged(address: &str, name: &str) -> Self {
         let resources_digest = Self::registration(name, "cpus:2").resources_digest;
-        let registration = Registration { resources_digest, ..Self::registration(name, "cpus:1") };
+        let registration = Registration {
+            resources_digest,
+            applied_seq: Seq(1),
+            ..Self::registration(name, "cpus:1")
+        };
         Self::open(address, None, registration).await.unwrap()
     }
 
