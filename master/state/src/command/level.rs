@@ -178,3 +178,5 @@ pub const HOST_SHUTDOWNS: u32 = VOLUME_RECORDS;
 pub const BORROWED_COPIES: u32 = VOLUME_RECORDS;
 /// A drain that moves volumes starts only on an agent whose disk matches the log.
 pub const DRAINS_IN_SYNC: u32 = VOLUME_RECORDS;
+/// Among the copies in doubt, one that the stamps prove to be outdated ranks after the others.
+pub const SUPERSEDED_RANK: u32 = VOLUME_RECORDS;

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent_protocol::copy::{Contents, CopyReport, Fill, Generation, Verdict, compare};
+use agent_protocol::copy::{Contents, CopyReport, Fill, Generation, Verdict, compare, supersedes};
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId};
@@ -175,7 +175,13 @@ fn candidates(mut copies: Vec<ReportedCopy>) -> Option<Vec<ReportedCopy>> {
 }
 
 /// Puts the likely current copy first. The order is only advice.
-fn rank(copies: &mut [ReportedCopy]) {
+fn rank(copies: &mut [ReportedCopy], level: u32) {
+    let all = copies.to_vec();
+    let is_superseded = |old: &ReportedCopy| {
+        let old = (&old.checkpoint_id, old.report.as_ref());
+        level >= level::SUPERSEDED_RANK
+            && all.iter().any(|it| supersedes((&it.checkpoint_id, it.report.as_ref()), old))
+    };
     // A copy without a generation may have been started last, by an older release.
     let mut usable = copies.iter().filter(|it| it.condition == Condition::Usable);
     let are_comparable = usable.all(|it| it.generation().is_some());
@@ -183,7 +189,8 @@ fn rank(copies: &mut [ReportedCopy]) {
         let started = it.generation().filter(|_| are_comparable);
         let is_used = it.is_used || it.report.as_ref().is_some_and(|it| it.is_in_use);
         let by_records = (it.has_instance, !it.is_given_up());
-        Reverse((it.condition, !it.is_half_moved(), started, is_used, by_records, it.generation()))
+        let is_whole = (it.condition, !it.is_half_moved());
+        Reverse((is_whole, !is_superseded(it), started, is_used, by_records, it.generation()))
     });
 }
 
@@ -232,7 +239,7 @@ impl State {
         let mut copies = candidates(copies)?;
         // Rejections name the first copy, so the order is part of `apply`.
         if self.level >= level::COPY_STATES {
-            rank(&mut copies);
+            rank(&mut copies, self.level);
         }
         let doubt = match prove(&copies) {
             Ok(current) => {
