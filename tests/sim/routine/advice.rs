@@ -112,6 +112,47 @@ impl RoutineOperator {
         })
     }
 
+    /// Gives up on a machine that would return last, if an instance cannot start otherwise.
+    pub(super) fn write_off_blockers(&mut self, findings: &[Finding]) {
+        let of_services = findings.iter().filter(|it| matches!(it.subject, Subject::Service(_)));
+        for step in of_services.flat_map(|it| it.steps.iter()) {
+            if let Action::MarkGone { agent } = &step.action
+                && let Some(repair @ Repair::Last) = self.broken.get_mut(&self.machine_with(agent))
+            {
+                *repair = Repair::Never;
+            }
+        }
+    }
+
+    /// Gives up a last copy that no instance needs. `doctor` leaves that decision to a person, so
+    /// the step is only a text.
+    pub(super) async fn discard_leftover(&mut self, finding: &Finding) -> Result<(), Violation> {
+        let lost = finding.steps.iter().find_map(|step| match &step.action {
+            Action::StartAgent { agent } => Some(agent),
+            _ => None,
+        });
+        let lost =
+            lost.filter(|it| self.broken.get(&self.machine_with(it)) == Some(&Repair::Never));
+        for Step { text, .. } in finding.steps.iter().filter(|it| it.action == Action::Manual) {
+            if let Some(agent) = lost.filter(|_| text.starts_with("keep the agent while")) {
+                let step = Action::MarkGone { agent: agent.clone() }.step("remove the agent");
+                return self.take(&step.giving_up_data(true)).await.map(drop);
+            }
+            let Some((_, rest)) = text.split_once("`holdfast volume destroy ") else { continue };
+            let words = Vec::from_iter(rest.split(['/', ' ', '`']).map(str::to_owned));
+            let [agent, role, volume, flag, ..] = &words[..] else { continue };
+            let call = self.volume_call(agent, volume).await?;
+            let (agent, role, volume) = (agent.clone(), role.clone(), volume.clone());
+            let consent =
+                Action::TrashVolume { agent, role, volume }.step(text).giving_up_data(true);
+            self.trace(&format!("the operator follows: {text}"));
+            self.observe(|it| it.check_step(&consent, self.machine_in(&consent).unwrap()))?;
+            let call = json!({"type": "DESTROY_VOLUMES", "destroy_volumes": call});
+            return self.post(&format!("?force={}", flag == "--lost"), call).await.map(drop);
+        }
+        Ok(())
+    }
+
     /// Checks and takes a step, and returns whether it was accepted.
     pub(super) async fn take(&mut self, step: &Step) -> Result<bool, Violation> {
         if step.kind != StepKind::Change {

@@ -140,9 +140,18 @@ impl<'a> Losses<'a> {
         self.repair(|it| matches!(it, Repair::At(at) if at <= Instant::now()));
         self.operator.pause(200..500).await;
         let findings = self.operator.run_doctor().await;
+        if self.operator.have_faults_ended() {
+            self.operator.write_off_blockers(&findings);
+        }
         let chosen = findings.iter().filter_map(|it| self.operator.choose(&it.steps));
         let (lossy, safe): (Vec<&Step>, Vec<&Step>) = chosen.partition(|it| it.gives_up_data);
         if lossy.is_empty() && self.operator.have_faults_ended() && self.operator.do_all_run() {
+            // A machine that is about to return may make a leftover needless or usable.
+            if self.operator.broken.values().all(|it| *it == Repair::Never) {
+                for finding in &findings {
+                    self.operator.discard_leftover(finding).await?;
+                }
+            }
             self.repair(|it| it == Repair::Last);
         }
         let mut has_acted = false;
