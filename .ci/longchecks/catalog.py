@@ -20,7 +20,8 @@ TOOLS = Build("tools", "true")
 DIST = Build("dist", "install_build_tools; cargo build --locked --profile dist")
 # Also builds the examples that workloads run.
 TESTS = Build("tests", "build_tests")
-SIMULATION = Build("simulation", "sim_tests --no-run")
+SIMULATION = Build("simulation", "optimized_test sim --no-run")
+SEARCH = Build("search", "optimized_test search --no-run")
 
 LOOP = Need("losetup --find", "no loop device is available")
 XFS = Need("grep -qw xfs /proc/filesystems || modprobe -n xfs", "the kernel has no XFS")
@@ -167,7 +168,7 @@ CHECKS = [
         ALONE,
     ),
     *(
-        Check(f"search/{it}", f"search 6 {it}", ALONE, Reads.NOTHING, (TESTS,))
+        Check(f"search/{it}", f"search 6 {it}", ALONE, Reads.NOTHING, (SEARCH,))
         for it in ("file", "framework", "service", "borrower")
     ),
     *simulation(1, 1000),

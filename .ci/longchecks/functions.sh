@@ -6,22 +6,18 @@ build_tests() {
   cargo test --locked --workspace --no-run "$@"
 }
 
-# sim_tests ARGUMENT...: the simulation, optimized but with the assertions of a debug build.
-sim_tests() {
+# optimized_test NAME ARGUMENT...: keeps the assertions of a debug build.
+optimized_test() {
   install_build_tools
-  cargo test --locked --workspace --test sim --profile sim \
-    --config profile.sim.debug-assertions=true --config profile.sim.overflow-checks=true "$@"
+  cargo test --locked --workspace --profile sim \
+    --config profile.sim.debug-assertions=true --config profile.sim.overflow-checks=true --test "$@"
 }
 
 # simulate FIRST SEEDS
-simulate() { SIM_FIRST=$1 SIM_SEEDS=$2 SIM_JOBS=2 sim_tests -- --exact storms --nocapture; }
+simulate() { SIM_FIRST=$1 SIM_SEEDS=$2 SIM_JOBS=2 optimized_test sim -- --exact storms --nocapture; }
 
 # search DEPTH OWNER: every sequence of that many steps on the volumes of one kind of owner.
-search() {
-  install_build_tools
-  SEARCH_DEPTH=$1 cargo test --locked --workspace --test search -- \
-    --exact "volumes_of_a_$2" --nocapture
-}
+search() { SEARCH_DEPTH=$1 optimized_test search -- --exact "volumes_of_a_$2" --nocapture; }
 
 # workload MINUTES ARGUMENT...: the examples come from the tests' build, whatever the binary is.
 workload() {
