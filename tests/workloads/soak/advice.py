@@ -14,7 +14,7 @@ from pathlib import Path
 
 from cluster import agent_states
 from commands import TIMEOUT, ask, execute, log
-from data import BORROWED, KEEPER, PLAIN, owner_of
+from data import BORROWED, KEEPER, PLAIN, VOLUMES, owner_of
 from hosts import Failed, absence, require
 from journal import ROLLBACK, WIPE, Violation
 from machines import DATA_DIR, WORK_DIR
@@ -163,6 +163,9 @@ class Operator:
             return not self.has_newest(found[2], found[3]) and self.attempt(f"{found[1]} --yes")
         if found := re.search(r"holdfast (agent adopt ([\w-]+))", text):
             return found[2] not in self.cluster.dead and self.attempt(f"{found[1]} --yes")
+        if found := re.search(r"volumes protected on agent (\S+): .*,(\w+):main]", text):
+            name = f"{found[1]}/{VOLUMES[found[2]]}/{found[2]}"
+            return self.is_dispensable(found[1], found[2]) and self.attempt(f"volume unprotect {name}")
         if "release-disk" in text:
             hosts = [it for it in self.cluster.new_disks if f"({it})" in finding["what"]]
             return any(execute(f"agent release-disk {DATA_DIR}", host=it) for it in hosts)
@@ -185,6 +188,10 @@ class Operator:
             return self.restart_one(finding["what"])
         if "the next run checks again" in text and "healer" not in self.cluster.timers.running:
             self.cluster.timers.start("healer")
+        # The site has no systemd that would start a timer when it is due.
+        for name, (_, unit, _) in TIMERS.items():
+            if re.search(f"the timer {unit} on .* has not succeeded", finding["what"]):
+                self.cluster.timers.start(name)
         if "drill" in finding["what"]:
             self.cluster.timers.start("drill", "--rounds=1")
         return False

@@ -110,7 +110,7 @@ class Cluster(Machines):
         # The commands that end a temporary change, since a restore may bring that back.
         self.undone = set()
         # Whether the masters may have another state than the above, after an unknown outcome.
-        self.may_differ = True
+        self.may_differ = self.protection_may_differ = True
         # The id of each agent by its host, and the ids of those whose machines are written off.
         self.agent_ids, self.dead = {}, set()
         # The hosts whose data disk was replaced in this round, and in earlier ones.
@@ -208,6 +208,16 @@ class Cluster(Machines):
                     self.may_differ = True
                     break
 
+    def restore_protection(self):
+        """Waits for the end of a restore, because until then the known copy may be outdated."""
+        if not self.protection_may_differ or ask("restore status")["open"]:
+            return
+        verb = "protect" if self.is_protected else "unprotect"
+        copies = [it for it in ask("volume list") if it["id"] == PLAIN and not is_trashed(it)]
+        for it in (it for it in copies if it["protected"] != self.is_protected):
+            self.attempt(f"volume {verb} {it['volume']}").required()
+        self.protection_may_differ = len(copies) != 1
+
     def attempt(self, command, losses=(), **options):
         """Runs a command that the cluster may refuse. If not refused, it may cause the `losses`."""
         # The permission must not cover a start from before the command.
@@ -303,15 +313,11 @@ class Cluster(Machines):
         if not self.may_differ:
             return
         ask("volume list")
-        self.may_differ = False
+        self.may_differ, self.protection_may_differ = False, True
         self.insist(self.set_token(self.token))
         for service in self.services:
             self.insist(self.apply(service))
             self.insist(self.attempt(f"service start {service}"))
-        verb = "protect" if self.is_protected else "unprotect"
-        for it in ask("volume list"):
-            if it["id"] == PLAIN and not is_trashed(it) and it["protected"] != self.is_protected:
-                self.insist(self.attempt(f"volume {verb} {it['volume']}"))
         for command in sorted(self.undone):
             self.attempt(command)
         if "clone" in [it["name"] for it in ask("service list")]:
@@ -339,6 +345,7 @@ class Cluster(Machines):
             self.attempt("maintenance set -f -", stdin='{"windows": []}')
         if PLAIN not in busy:
             self.restore_plain()
+            self.restore_protection()
 
     def wanted(self):
         """Maps each instance that should run to its definition."""

@@ -85,7 +85,7 @@ def recreate_volume(step):
     step.lock(PLAIN)
     name = current(step, PLAIN)
     result = step.attempt(f"volume destroy {name} --yes", [(PLAIN, WIPE)])
-    if result and cluster.is_protected and not cluster.may_differ:
+    if result and cluster.is_protected and not (cluster.may_differ or cluster.protection_may_differ):
         raise Violation(f"the protected volume {name} was destroyed")
     cluster.lacks_plain |= not result.is_refused
     step.later(cluster.restore_plain)
