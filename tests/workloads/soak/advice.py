@@ -102,6 +102,12 @@ class Operator:
         is_elsewhere = any(self.has_newest(it, volume) for it in others)
         return is_elsewhere or not self.has_newest(agent, volume) or owner_of(volume) in self.data.harmed
 
+    def is_moot(self, agent, owner):
+        """The copy to keep is on a lost disk, and the newest rows are on none of the others."""
+        known = [it for it in agent_states() if it in self.cluster.agents]
+        has_rows = any(owner in self.data.holders(it).values() for it in known)
+        return self.cluster.host_of(agent) in self.cluster.new_disks and not has_rows
+
     def awaits_later_agent(self):
         """The runbook's first step: the masters cannot wait for an agent that joined after the backup."""
         # A gone agent is known too, and can be adopted only after the restore.
@@ -122,6 +128,7 @@ class Operator:
             self.cluster.exempt_from_budget()
         elif kind in FOR_LOST_DATA or kind in ("keep_copy", "restore_volume"):
             is_harmless = not step["gives_up_data"] or self.has_newest(agent, volume)
+            is_harmless |= kind == "keep_copy" and self.is_moot(agent, owner)
             is_best = self.data.may_lose(owner) and (loss != WIPE or owner not in self.data.saved)
             if not is_harmless and not is_best:
                 return False
@@ -267,7 +274,8 @@ class Operator:
     def restore_framework(self):
         """`doctor` leaves a framework's lost volume to its operator if no backup of it was noted."""
         with suppress(Failed):
-            if KEEPER in self.data.harmed and (found := ask(f"volume inspect {KEEPER}")).get("loss"):
+            found = ask(f"volume inspect {KEEPER}/{KEEPER}") if KEEPER in self.data.harmed else {}
+            if found.get("loss"):
                 if KEEPER in self.data.saved:
                     self.restore_backup(KEEPER, found["loss"]["agent_id"], KEEPER)
                 else:
