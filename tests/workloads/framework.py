@@ -14,7 +14,7 @@ from pathlib import Path
 import hosts
 from hosts import Failed, holdfast, query, require, until
 from keeper import Keeper
-from soak.journal import Journal, Violation
+from soak.journal import WIPE, Journal, Violation
 from steps import WAIT, show
 
 ALLOCATION_INTERVAL = 1
@@ -109,6 +109,17 @@ def masters(keepers: list[Keeper]) -> None:
     until(lambda: require(not any(it.exists() for it in unknown), "an unknown task still runs"))
 
 
+def remnant(keepers: list[Keeper]) -> None:
+    """Each starts over beside a reserved disk, as after a purge that was cut short."""
+    for keeper in keepers:
+        name, host = keeper.name, keeper.latest().host
+        keeper.release()
+        keeper.journal.allowed_losses[name, WIPE] += 1
+        flags = f"--agent {host} --role {name} --resources disk:20 --label keeper={name}"
+        holdfast(f"reservation create {flags} {keeper.flags[0]}")
+        keeper.start(keeper.command)
+
+
 def benchmark(keepers: list[Keeper]) -> None:
     """Reports the time from SIGKILL until the next task has read the volume."""
     times = []
@@ -141,7 +152,7 @@ def release(keepers: list[Keeper]) -> None:
     until(lambda: require(not any(any(it.glob("*/*")) for it in folders), "data is left"))
 
 
-STEPS = [benchmark, failover, restart, reboot, unreachable, grow, split, retire, masters]
+STEPS = [benchmark, failover, restart, reboot, unreachable, grow, split, remnant, retire, masters]
 
 
 def main(folder: str, _workload: str, *names: str) -> None:

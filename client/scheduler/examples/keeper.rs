@@ -201,6 +201,10 @@ impl Keeper {
             eprintln!("{} offers only a part of the reservation", offer.hostname);
             return Ok(Vec::from_iter(self.reunite(&offer.agent_id.value, own).await));
         }
+        if is_new && !has_compute && volume.is_none() && !own.is_empty() {
+            // A purge that was cut short has left this, and it would prevent a new reservation.
+            return Ok(vec![operations::unreserve(own)]);
+        }
         if !has_compute {
             let needs = COMPUTE.into_iter().chain([("disk", size)]);
             let fits = needs.clone().all(|(name, needed)| self.amount(offer, name, None) >= needed);
