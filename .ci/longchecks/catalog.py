@@ -42,17 +42,18 @@ SEEDS_PER_CHECK = 250
 LISTS = sorted((Path(__file__).parents[2] / "tests/workloads/soak/lists").glob("*.txt"))
 
 
-def with_release(commit: str, check: Check) -> Check:
+def with_release(commit: str, check: Check, is_optimized: bool = False) -> Check:
     """Gives the check the binary of a release, in `$release`."""
-    path = f"tests/upgrade/build-release {commit}"
+    name = f"{commit}-dist" if is_optimized else commit
+    path = f"tests/upgrade/build-release {commit}{' dist' * is_optimized}"
     history = Need(
-        f"[ -x target/holdfast-{commit} ] || git cat-file -e {commit}",
+        f"[ -x target/holdfast-{name} ] || git cat-file -e {commit}",
         f"commit {commit} is not in this clone; run: git fetch --unshallow",
     )
     return replace(
         check,
         command=f"release=$({path}); {check.command}",
-        builds=(*check.builds, Build(commit, f"install_build_tools; {path}")),
+        builds=(*check.builds, Build(name, f"install_build_tools; {path}")),
         needs=(*check.needs, history),
     )
 
@@ -146,6 +147,8 @@ CHECKS = [
     with_release(
         RELEASES[0],
         Check("soak/campaign", "soak_campaign", ALONE, WITH_DOCS, (TESTS,), (LOOP,)),
+        # Two sites with a debug build overload two cores, so that no site settles.
+        is_optimized=True,
     ),
     Check("drills/masters", "master_drills 3", OFFLINE),
     Check("drills/agents", "agent_drills 3", OFFLINE),
