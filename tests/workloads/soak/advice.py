@@ -18,7 +18,7 @@ from data import BORROWED, KEEPER, PLAIN, VOLUMES, owner_of
 from hosts import Failed, absence, require
 from journal import ROLLBACK, WIPE, Violation
 from machines import DATA_DIR, WORK_DIR
-from programs import TIMERS
+from programs import TIMERS, is_trashed
 
 # These findings are about the past, such as the test's crashes, or about a busy machine.
 PAST = re.compile(
@@ -160,6 +160,10 @@ class Operator:
             self.cluster.sizes.pop(found[3], None)
             self.cluster.write_file()
             return self.attempt(f"{found[1]} --yes")
+        if found := re.search(r"destroy one, as with `holdfast volume destroy (\S+)/(\w+)/(\S+)`", text):
+            return self.destroy_either(*found.groups())
+        if found := re.search(r"its data, run `holdfast (volume restore (\S+)/\w+/(\S+))`", text):
+            return not self.is_dispensable(found[2], found[3]) and self.attempt(found[1])
         if found := re.search(r"holdfast (reservation delete rsv-\w+)", text):
             return self.attempt(f"{found[1]} --yes")
         if found := re.search(r"holdfast ((reservation|volume) move \S+ --to [\w-]+)", text):
@@ -201,6 +205,14 @@ class Operator:
                 self.cluster.timers.start(name)
         if "drill" in finding["what"]:
             self.cluster.timers.start("drill", "--rounds=1")
+        return False
+
+    def destroy_either(self, suggested, role, volume):
+        agents = [it["agent_id"] for it in ask("volume list") if it["id"] == volume and not is_trashed(it)]
+        for agent in sorted(agents, key=suggested.__ne__):
+            if self.is_dispensable(agent, volume):
+                losses = [(volume, ROLLBACK)] * self.data.may_lose(volume)
+                return self.attempt(f"volume destroy {agent}/{role}/{volume} --yes", losses)
         return False
 
     def finish_rotation(self):
