@@ -145,6 +145,8 @@ class Operator:
     def by_hand(self, finding, step):
         """Carries out a step that is only a text, if it is one that a soak can cause."""
         text = step["text"]
+        if found := re.search(r"run `holdfast (volume destroy (\S+)/\w+/(\S+))`, then .*backup", text):
+            return self.is_dispensable(found[2], found[3]) and self.attempt(f"{found[1]} --yes")
         if found := re.search(r"holdfast-volume-backup restore (\w+) (\S+) NEW_AGENT ([\w-]+)", text):
             return self.restore_backup(*found.groups())
         if found := re.search(r"finish the import into (\S+)/(\w+)/([\w-]+)", text):
@@ -201,7 +203,7 @@ class Operator:
             self.cluster.timers.start("healer")
         # The site has no systemd that would start a timer when it is due.
         for name, (_, unit, _) in TIMERS.items():
-            if re.search(f"the timer {unit} on .* has not succeeded", finding["what"]):
+            if finding["what"].startswith(f"the timer {unit} on "):
                 self.cluster.timers.start(name)
         if "drill" in finding["what"]:
             self.cluster.timers.start("drill", "--rounds=1")
