@@ -1,6 +1,8 @@
 //! Describes a restore of the masters for `restore status` and `doctor`: what waits, the evidence
 //! on each copy, and the next steps. A decision is advised only if the state would accept it now.
 
+use std::collections::BTreeSet;
+
 use agent_protocol::copy::{Flaw, Parent};
 use master_leader::leader::types::view::View;
 use master_leader::state::command::Rejection;
@@ -102,7 +104,8 @@ fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
     let unavailable = copies
         .iter()
         .filter(|it| it.condition == Condition::Unavailable && *doubt != Doubt::Deferred);
-    let mut steps: Vec<Step> = unavailable.map(|it| mount_disk(&it.agent_id)).collect();
+    let agents = BTreeSet::from_iter(unavailable.map(|it| &it.agent_id));
+    let mut steps: Vec<Step> = agents.into_iter().map(mount_disk).collect();
     // If a job was filling the only copy beside the instance's CPUs and memory, the instance had
     // left all the others. Its backup may be newer than they are, which only the scan can tell.
     let mut homes = copies.iter().filter(|it| it.has_instance);

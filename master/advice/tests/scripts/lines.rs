@@ -99,6 +99,13 @@ impl Script {
                 }
             }
             "rejoin" => world.rejoin(&self.other, number(0)),
+            "rejoin-without-disk" => {
+                let lost = self.other.agent(&agent(number(0))).unwrap().total.volumes().cloned();
+                world.register_with(&self.other, number(0), false, |it| {
+                    (it.unavailable, it.copies) = (lost.collect(), Vec::new());
+                });
+                world.reconcile(number(0));
+            }
             "rejoin-unstamped" => world.rejoin_unstamped(&self.other, number(0)),
             _ => output = records::run(world, command, &words),
         }
