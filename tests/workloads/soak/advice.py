@@ -145,8 +145,9 @@ class Operator:
     def by_hand(self, finding, step):
         """Carries out a step that is only a text, if it is one that a soak can cause."""
         text = step["text"]
-        if found := re.search(r"run `holdfast (volume destroy (\S+)/\w+/(\S+))`, then .*backup", text):
-            return self.is_dispensable(found[2], found[3]) and self.attempt(f"{found[1]} --yes")
+        if found := re.search(r"run `holdfast (volume destroy (\S+)/\w+/(\S+))`, then restore", text):
+            is_replaceable = found[3] in self.data.saved and self.is_dispensable(found[2], found[3])
+            return is_replaceable and self.attempt(f"{found[1]} --yes")
         if found := re.search(r"holdfast-volume-backup restore (\w+) (\S+) NEW_AGENT ([\w-]+)", text):
             return self.restore_backup(*found.groups())
         if found := re.search(r"finish the import into (\S+)/(\w+)/([\w-]+)", text):

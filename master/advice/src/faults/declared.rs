@@ -108,7 +108,7 @@ impl Site<'_> {
 type Sites<'a> = BTreeMap<&'a AgentId, Site<'a>>;
 
 /// Returns the role and name under which a file has declared the reservation of a resource.
-fn declared_as(resource: &Resource) -> Option<(&Role, &str)> {
+pub(crate) fn declared_as(resource: &Resource) -> Option<(&Role, &str)> {
     let bottom = resource.reservations.first()?;
     let mut labels = bottom.labels.as_slice().iter();
     let label = labels.find(|it| it.key.as_str() == ItemKind::Reservation.label())?;

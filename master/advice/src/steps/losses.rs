@@ -1,11 +1,14 @@
 //! The ways back for a volume that is lost: the newest data first, and an empty start last.
 
+use master_leader::state::State;
 use master_leader::state::reservations::volumes::{User, VolumeCopy, VolumeRecord};
+use resources::resource::Resource;
 use resources::types::time::Timestamp;
 use schema::{Action, Loss, Remedy, RemedyTopic, Step};
 
 use super::copies::names;
 use super::{Adviser, REMEDIES_MAX};
+use crate::faults::declared::declared_as;
 use crate::faults::returns;
 
 /// Returns the remedies for the lost volumes that have no old copy.
@@ -50,7 +53,7 @@ pub(super) fn ways_back(
     let mut steps = Vec::from_iter(gone.map(|it| returns::adopt(state, it)));
     let waiting = record.copies.iter().find(|it| it.awaits_import);
     let is_backup_newer = record.saved_at > old.and_then(|it| it.replaced_at);
-    let backup = backup(record, waiting);
+    let backup = backup(state, record, waiting);
     let old = old.map(|it| old_copy(it, gone.is_none() && waiting.is_none() && !is_backup_newer));
     if is_backup_newer || waiting.is_some() || record.saved_at.is_none() {
         steps.extend([backup].into_iter().chain(old));
@@ -67,7 +70,24 @@ pub(super) fn ways_back(
     steps
 }
 
-fn backup(record: &VolumeRecord<'_>, waiting: Option<&VolumeCopy<'_>>) -> Step {
+/// Returns the lost volume's copy in the trash of the agent that has the rest of its declared
+/// reservation, as after a restore of the masters during a move. A backup can be restored only on
+/// that agent, where the copy takes up the volume's id. Visits every agent.
+fn obstacle<'a>(state: &'a State, lost: &Resource) -> Option<VolumeCopy<'a>> {
+    let ((role, _), id) = (declared_as(lost)?, lost.volume_id()?);
+    state.agents().find_map(|agent| {
+        let copy = agent.total.find_volume(role, id)?;
+        let is_rest = |it: &Resource| {
+            !agent.is_trashed(it) && (it.name != "disk" || it.volume_id().is_some())
+        };
+        let is_in_the_way = agent.is_trashed(copy)
+            && copy.reservations == lost.reservations
+            && agent.reserved_with(copy).iter().any(is_rest);
+        is_in_the_way.then(|| state.copy_of(agent, copy))
+    })
+}
+
+fn backup(state: &State, record: &VolumeRecord<'_>, waiting: Option<&VolumeCopy<'_>>) -> Step {
     let text = if let Some(copy) = waiting {
         let name = names((copy.agent, copy.volume)).join("/");
         format!("finish the import into {name}, by repeating its restore")
@@ -75,9 +95,15 @@ fn backup(record: &VolumeRecord<'_>, waiting: Option<&VolumeCopy<'_>>) -> Step {
         let (role, id) = &loss.name;
         let command =
             format!("holdfast-volume-backup restore {role} {} NEW_AGENT {id}", loss.agent_id);
+        let before = obstacle(state, &loss.volume).map_or_else(String::new, |copy| {
+            let name = names((copy.agent, copy.volume)).join("/");
+            let save = "save the old copy with `holdfast volume export`, ";
+            let save = if copy.has_all_data() { save } else { "" };
+            format!("{save}run `holdfast volume destroy {name}`, then ")
+        });
         match record.saved_at {
-            Some(_) => format!("restore its last backup with `{command}`"),
-            None => format!("if it has a backup, restore that, as with `{command}`"),
+            Some(_) => format!("{before}restore its last backup with `{command}`"),
+            None => format!("if it has a backup, {before}restore that, as with `{command}`"),
         }
     } else {
         "if it has a newer backup, restore that; see docs/recover/runbook.md".to_owned()

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use master_leader::state::command::moves::{MoveCommand, MoveSubject};
+use master_leader::state::command::restore::RestoreCommand;
 use master_leader::state::command::{CommandKind, VolumeCommand};
 use master_leader::state::desired::{Catalog, Context, Plan};
 use master_leader::state::operations::transactions::Member;
@@ -50,14 +51,20 @@ pub(crate) fn run(world: &mut World, command: &str, words: &[&str]) -> Vec<Strin
             return Vec::new();
         }
         "finish-import" => return finish_import(world, number(0)),
-        "move-reservation" => {
+        "move-reservation" | "start-reservation-move" => {
             let found = volume(world, number(1), words[0]);
             let id = reservation_id(&agent(number(1)), &found.reservations);
             let subject = MoveSubject::Reservation(id, found.reservations);
             world.begin_move_of(&subject, &agent(number(1)), number(2));
-            world.complete_move();
+            if command == "move-reservation" {
+                world.complete_move();
+            }
             return Vec::new();
         }
+        "keep" => CommandKind::Restore(RestoreCommand::Keep {
+            agent_id: agent(number(0)),
+            volume: name(words[1]),
+        }),
         "start-move" => {
             let (role, id) = name(words[0]);
             CommandKind::Move(MoveCommand::Start(
