@@ -70,20 +70,21 @@ pub(super) fn ways_back(
     steps
 }
 
-/// Returns the lost volume's copy in the trash of the agent that has the rest of its declared
-/// reservation, as after a restore of the masters during a move. A backup can be restored only on
-/// that agent, where the copy takes up the volume's id. Visits every agent.
+/// Returns a copy in the trash that has the id of a lost volume, and prevents its restore. It is
+/// either of another volume, or on the only agent that the restore may use: the one with the rest
+/// of a declared reservation. Visits every agent.
 fn obstacle<'a>(state: &'a State, lost: &Resource) -> Option<VolumeCopy<'a>> {
-    let ((role, _), id) = (declared_as(lost)?, lost.volume_id()?);
+    let (role, id) = (lost.reservation_role()?, lost.volume_id()?);
     state.agents().find_map(|agent| {
-        let copy = agent.total.find_volume(role, id)?;
+        let copy = agent.total.find_volume(role, id).filter(|it| agent.is_trashed(it))?;
+        let is_other = !agent.is_inactive_copy(copy) && state.record_of(agent, copy).loss.is_none();
         let is_rest = |it: &Resource| {
             !agent.is_trashed(it) && (it.name != "disk" || it.volume_id().is_some())
         };
-        let is_in_the_way = agent.is_trashed(copy)
+        let is_beside_rest = declared_as(lost).is_some()
             && copy.reservations == lost.reservations
             && agent.reserved_with(copy).iter().any(is_rest);
-        is_in_the_way.then(|| state.copy_of(agent, copy))
+        (is_other || is_beside_rest).then(|| state.copy_of(agent, copy))
     })
 }
 

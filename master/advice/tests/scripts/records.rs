@@ -80,9 +80,13 @@ pub(crate) fn run(world: &mut World, command: &str, words: &[&str]) -> Vec<Strin
             let destroy = Operation::Destroy { volumes: vec![volume(world, number(0), words[1])] };
             rig::operate(agent(number(0)), world.fresh_id().as_str(), destroy)
         }
-        "restore-volume" => {
+        "restore-volume" | "trash" => {
             let (agent_id, volumes) = (agent(number(0)), vec![volume(world, number(0), words[1])]);
-            CommandKind::Safeguard { agent_id, volumes, action: SafeguardAction::Restore }
+            let action = match command {
+                "trash" => SafeguardAction::Trash { grace: Duration::from_secs(3_600) },
+                _ => SafeguardAction::Restore,
+            };
+            CommandKind::Safeguard { agent_id, volumes, action }
         }
         "note-backup" => {
             let (agent_id, volume) = (agent(number(0)), name(words[1]));
