@@ -99,19 +99,21 @@ impl Script {
                 }
             }
             "rejoin" => world.rejoin(&self.other, number(0)),
-            "rejoin-without-disk" => {
-                let lost = self.other.agent(&agent(number(0))).unwrap().total.volumes().cloned();
-                world.register_with(&self.other, number(0), false, |it| {
-                    (it.unavailable, it.copies) = (lost.collect(), Vec::new());
-                });
-                world.reconcile(number(0));
-            }
+            "rejoin-without-disk" => rejoin_without_disk(world, &self.other, number(0)),
             "rejoin-unstamped" => world.rejoin_unstamped(&self.other, number(0)),
             _ => output = records::run(world, command, &words),
         }
         world.run_passes(12);
         output
     }
+}
+
+fn rejoin_without_disk(world: &mut World, lost: &State, number: u32) {
+    let volumes = lost.agent(&agent(number)).unwrap().total.volumes().cloned();
+    world.register_with(lost, number, false, |it| {
+        (it.unavailable, it.copies) = (volumes.collect(), Vec::new());
+    });
+    world.reconcile(number);
 }
 
 fn subscribe(world: &mut World) {

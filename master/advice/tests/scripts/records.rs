@@ -65,17 +65,7 @@ pub(crate) fn run(world: &mut World, command: &str, words: &[&str]) -> Vec<Strin
             agent_id: agent(number(0)),
             volume: name(words[1]),
         }),
-        "start-move" => {
-            let (role, id) = name(words[0]);
-            CommandKind::Move(MoveCommand::Start(
-                serde_json::from_value(json!({
-                    "subject": MoveSubject::Volume(role, id), "source": agent(number(1)),
-                    "target": agent(number(2)), "secret": "", "grace": Duration::from_secs(1),
-                    "scheme": agent_protocol::transfer::Scheme::Http,
-                }))
-                .unwrap(),
-            ))
-        }
+        "start-move" => start_move(words[0], number(1), number(2)),
         "destroy" => {
             let destroy = Operation::Destroy { volumes: vec![volume(world, number(0), words[1])] };
             rig::operate(agent(number(0)), world.fresh_id().as_str(), destroy)
@@ -106,6 +96,16 @@ pub(crate) fn run(world: &mut World, command: &str, words: &[&str]) -> Vec<Strin
         _ => panic!("unknown command: {command}"),
     };
     Vec::from_iter(world.try_apply(kind).err())
+}
+
+fn start_move(id: &str, source: u32, target: u32) -> CommandKind {
+    let (role, id) = name(id);
+    let request = json!({
+        "subject": MoveSubject::Volume(role, id), "source": agent(source),
+        "target": agent(target), "secret": "", "grace": Duration::from_secs(1),
+        "scheme": agent_protocol::transfer::Scheme::Http,
+    });
+    CommandKind::Move(MoveCommand::Start(serde_json::from_value(request).unwrap()))
 }
 
 /// Registers an agent that has filled its waiting volumes.
