@@ -79,7 +79,7 @@ class Operator:
                 # The newer state of a reverted disk no longer exists.
                 case "mount_disk" if "put back the newer" in step["text"]:
                     continue
-                case "mount_disk" if self.cluster.host_of(action["agent"]) not in self.cluster.new_disks:
+                case "mount_disk" if not self.lacks_files_for_good(action["agent"]):
                     return False
             key = step["command"] or step["text"]
             # The operator knows that its own drain waits for a fault to end.
@@ -91,6 +91,12 @@ class Operator:
                 self.taken[key] = time.monotonic()
                 return True
         return False
+
+    def lacks_files_for_good(self, agent):
+        """An outdated work directory lists the volumes that were destroyed since its image."""
+        host = self.cluster.host_of(agent)
+        is_mounted = host and not any(host in it.locks for it in self.cluster.jobs)
+        return host in self.cluster.new_disks or is_mounted and agent in self.cluster.reverted
 
     def has_newest(self, agent, volume):
         host = None if agent in self.cluster.dead else self.cluster.host_of(agent)

@@ -115,6 +115,8 @@ class Cluster(Machines):
         self.agent_ids, self.dead = {}, set()
         # The hosts whose data disk was replaced in this round, and in earlier ones.
         self.new_disks, self.earlier_disks = set(), set()
+        # The agents whose work directory went back to an image in this round.
+        self.reverted = set()
         self.hung, self.hidden = set(), []
         self.is_restored = self.has_left_files = False
         self.backups, self.backup_numbers, self.issued = [], itertools.count(), 0
@@ -415,6 +417,7 @@ class Cluster(Machines):
         self.data.end_round()
         self.earlier_disks |= self.new_disks
         self.new_disks.clear()
+        self.reverted.clear()
         self.has_left_release = self.can_upgrade
         self.timers.known, self.lacks_plain = list(self.masters), False
         if self.hidden:

@@ -94,6 +94,7 @@ def revert_work_dir(step):
     def revert():
         cluster.power_off(host)
         cluster.replace_disk(host, WORK_DIR, image)
+        cluster.reverted.add(cluster.agent_ids[host])
         cluster.power_on(host)
 
     step.later(revert)
