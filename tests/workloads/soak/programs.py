@@ -55,6 +55,8 @@ class Timers:
     def __init__(self, site):
         self.site, self.host = site, site.add_host()
         self.running, self.errors = {}, {}
+        # The masters at the start of the last drill.
+        self.drilled = set()
         # The masters that the timers have learned of.
         self.known = list(site.masters)
         # The timers that need a new file, because the manual says so after a job.
@@ -87,6 +89,9 @@ class Timers:
         if not set(self.known) & set(self.site.masters) and not is_moving:
             self.outdated.update(TIMERS)
             self.known = list(self.site.masters)
+        # A drill that has lost all masters would try each of its last calls for 90 seconds.
+        if "drill" in self.running and self.drilled.isdisjoint(self.site.masters):
+            self.running["drill"][1].kill()
         for name in sorted(self.outdated):
             self.issue(name, f"principal rotate {name} --yes")
             self.outdated.remove(name)
@@ -104,6 +109,8 @@ class Timers:
         overrides = f'Environment="HEAL_FLAGS={heal}"\nEnvironment="DRILL_FLAGS={drill_flags}"\n'
         template.write_text(installed.unit(template.name).read_text() + overrides)
         self.output(name).touch()
+        if name == "drill":
+            self.drilled = set(self.site.masters)
         self.running[name] = self.output(name).stat().st_size, installed.start(self.host, unit)
 
     def poll(self):

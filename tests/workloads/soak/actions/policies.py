@@ -36,7 +36,7 @@ def add_team(step):
     cluster.attempt(f"principal update {name} --role {name},scratch")
     cluster.attempt(f"secret set password --role {name} --from-file -", stdin="of the team")
     ends = f"secret delete password --role {name}", f"principal delete {name}", f"team delete {name}"
-    step.later(lambda: [cluster.attempt(f"{it} --yes") for it in ends])
+    step.later(lambda: [cluster.undo(f"{it} --yes") for it in ends])
 
 
 @kind
