@@ -11,8 +11,9 @@ report() { echo "$1 $id ${*:2}" >>"$JOURNAL"; }
 persist() { until sync "$1/rows" "$1/"; do (($? > 128)) || exit 4; done; }
 
 : >>main/rows
-# A full disk may have taken only a part of the last row.
-[ -z "$(tail -c 1 main/rows)" ] || truncate -s "-$(tail -n 1 main/rows | wc -c)" main/rows
+# A full disk may have taken only a part of the last row, and a power cut may leave zeros for it.
+[ -z "$(tail -c 1 main/rows | tr '\0' x)" ] ||
+  truncate -s "-$(tail -n 1 main/rows | wc -c)" main/rows
 persist main
 mapfile -t rows <main/rows
 count=${#rows[@]} newest=0@none
