@@ -388,6 +388,12 @@ class Cluster(Machines):
         token = must(f"token create {flags}")
         must(f"join {contact} --token {token}", host=host)
 
+    def require_restartable(self, host):
+        """A job that is stuck does not count, because it may be waiting for that restart."""
+        is_up = host not in self.off and (host, AGENT) in self.enabled
+        is_busy = any(host in it.locks and not it.error for it in self.jobs)
+        require(is_up and not is_busy, f"{host} is busy")
+
     def learn_agent_id(self, host):
         """A host without volumes may return as a new agent, which ends its former one."""
         listed = [it for it in ask("agent list") if it["hostname"] == host]

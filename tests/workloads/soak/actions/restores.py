@@ -122,7 +122,7 @@ def lose_all_master_machines(step):
         """The masters call only the agents in the backup."""
         host = cluster.host_of(agent)
         if host and host not in backup.agents:
-            require(not any(host in it.locks for it in cluster.jobs), f"{host} is busy")
+            cluster.require_restartable(host)
             cluster.join(host)
             cluster.systemctl("restart", host)
 
