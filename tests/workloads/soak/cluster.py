@@ -348,6 +348,11 @@ class Cluster(Machines):
         if PLAIN not in busy:
             self.restore_plain()
             self.restore_protection()
+        # Agents do not record the trash, so restored masters keep the volumes of a deleted clone.
+        if self.is_restored and "clone" not in busy | {it["name"] for it in ask("service list")}:
+            clones = [it for it in ask("volume list") if it["id"].startswith("clone-")]
+            if not all(map(is_trashed, clones)):
+                self.define_clone()
 
     def wanted(self):
         """Maps each instance that should run to its definition."""
