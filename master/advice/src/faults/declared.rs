@@ -15,6 +15,7 @@ use schema::{Action, Remedy, RemedyTopic, Step};
 
 use super::REMEDIES_MAX;
 use crate::facts::Facts;
+use crate::steps::moves;
 
 pub(crate) fn all(facts: &Facts<'_>) -> Vec<Remedy> {
     // During a restore, the current copy is not known yet.
@@ -140,19 +141,19 @@ fn split_reservations(facts: &Facts<'_>) -> Vec<Remedy> {
     let splits = named.into_iter().filter_map(|((role, name), mut sites)| {
         // The planner passes over the rest of a reservation while its old volumes are in the trash.
         sites.retain(|_, it| !it.volumes.is_empty() || !it.has_trash);
-        let (home, other, step) = repair(&sites)?;
+        let (home, other, steps) = repair(state, &sites)?;
         let detail = format!(
             "reservation {role}/{name} has parts on agents {home} and {other}, so a file that \
              lists it once is refused"
         );
-        Some(Remedy::new(RemedyTopic::Other, format!("{role}/{name}"), step).because(detail))
+        Some(Remedy::new(RemedyTopic::Other, format!("{role}/{name}"), steps).because(detail))
     });
     splits.take(REMEDIES_MAX).collect()
 }
 
 /// Returns two agents of a split reservation, and the way to join its parts. A file may list one
 /// name for several agents, but such replicas all have amounts, or all have the same volumes.
-fn repair<'a>(sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, Step)> {
+fn repair<'a>(state: &State, sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, Vec<Step>)> {
     let holders = || sites.iter().filter(|(_, it)| !it.volumes.is_empty());
     let (&home, best) = sites
         .iter()
@@ -162,7 +163,7 @@ fn repair<'a>(sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, Step)> {
     if let Some((&id, rest)) = sites.iter().find(|(id, it)| **id != home && is_rest(it)) {
         let rest = reservation_id(id, &rest.plain.first()?.reservations);
         let text = format!("release the rest with `holdfast reservation delete {rest}`");
-        return Some((home, id, Action::Manual.step(text)));
+        return Some((home, id, vec![Action::Manual.step(text)]));
     }
     let is_missing =
         |it: &Resource| best.volumes.iter().all(|own| own.volume_id() != it.volume_id());
@@ -175,6 +176,10 @@ fn repair<'a>(sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, Step)> {
     let others = holders().filter(|(id, it)| **id != home && !is_replica(it));
     let volumes = others.flat_map(|(id, site)| site.volumes.iter().map(move |it| (*id, *it)));
     let (id, volume) = volumes.min_by_key(|(_, it)| !is_missing(it))?;
+    let copy = state.copy_of(state.agent(id)?, volume);
+    if let Some(old) = moves::obstacle(state, &copy, state.agent(home)?) {
+        return Some((home, id, moves::removal(&old)));
+    }
     let name = format!("{id}/{}/{}", volume.reservation_role()?, volume.volume_id()?);
     let step = if is_missing(volume) {
         Action::Manual.step(format!("join them with `holdfast volume move {name} --to {home}`"))
@@ -185,5 +190,5 @@ fn repair<'a>(sites: &Sites<'a>) -> Option<(&'a AgentId, &'a AgentId, Step)> {
         );
         Action::Manual.step(text).giving_up_data(true)
     };
-    Some((home, id, step))
+    Some((home, id, vec![step]))
 }

@@ -1,13 +1,10 @@
 //! The way back of an instance to the copy from before its move, once its current copy is lost.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use agent_protocol::transfer::{Scheme, Secret};
-use master_leader::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
+use master_leader::state::command::moves::MoveCommand;
 use master_leader::state::command::{CommandKind, level};
-use master_leader::state::placement::disks::Disks;
-use master_leader::state::reservations::safeguards::{SafeguardAction, volume_name};
+use master_leader::state::reservations::safeguards::SafeguardAction;
 use master_leader::state::reservations::volumes::VolumeCopy;
 use master_services::instance::Context;
 use resources::resource::Resource;
@@ -16,6 +13,7 @@ use schema::{Action, Step};
 
 use super::copies::names;
 use super::losses::{if_unreadable, losing_writes};
+use super::moves;
 use super::rescue::by_hand;
 use super::service::ServiceScope;
 
@@ -88,18 +86,7 @@ impl<'a> ServiceScope<'a> {
     }
 
     fn try_move(&self, copy: &VolumeCopy<'_>, target: &AgentId) -> Option<()> {
-        let (role, id) = volume_name(copy.volume)?;
-        let request = MoveRequest {
-            subject: MoveSubject::Volume(role, id),
-            source: copy.agent.id.clone(),
-            target: target.clone(),
-            bytes_per_second: None,
-            grace: Duration::ZERO,
-            scheme: Scheme::Http,
-            secret: Secret::default(),
-            overrides_budget: false,
-            target_disks: Disks::default(),
-        };
+        let request = moves::request(copy, target)?;
         self.adviser.trial(CommandKind::Move(MoveCommand::Start(Box::new(request)))).ok().map(drop)
     }
 

@@ -9,7 +9,7 @@ use schema::{Action, Remedy, RemedyTopic, Step};
 use super::copies::names;
 use super::losses::if_unreadable;
 use super::trash::{destroy, spared_copy};
-use super::{Adviser, REMEDIES_MAX};
+use super::{Adviser, REMEDIES_MAX, moves};
 
 fn path(copy: &VolumeCopy<'_>) -> String {
     names((copy.agent, copy.volume)).join("/")
@@ -57,16 +57,21 @@ fn keep(state: &State, kept: &VolumeCopy<'_>, other: &VolumeCopy<'_>) -> Step {
             && parts[0].iter().all(|own| own.volume.volume_id() != it.volume.volume_id())
             && !(it.is_set_aside && replacement(state, it).is_some())
     };
-    let command = match parts[1].iter().find(is_apart) {
-        Some(rest) if rest.is_set_aside => format!("restore {}", path(rest)),
-        Some(rest) => format!("move {} --to {}", path(rest), kept.agent.id),
-        None => match if_unreadable(other) {
-            Some(step) => return step,
-            None => format!("destroy {}", path(other)),
-        },
+    let next = |command: String, reason: String| {
+        let text = format!("to keep {}, run `holdfast volume {command}` next{reason}", path(kept));
+        Action::Manual.step(text).giving_up_data(true)
     };
-    let text = format!("to keep {}, run `holdfast volume {command}` next", path(kept));
-    Action::Manual.step(text).giving_up_data(true)
+    let remove = |copy: &VolumeCopy<'_>, reason| {
+        if_unreadable(copy).unwrap_or_else(|| next(format!("destroy {}", path(copy)), reason))
+    };
+    let Some(rest) = parts[1].iter().find(is_apart) else { return remove(other, String::new()) };
+    if rest.is_set_aside {
+        next(format!("restore {}", path(rest)), String::new())
+    } else if let Some(old) = moves::obstacle(state, rest, kept.agent) {
+        remove(&old, format!("; it is in the trash, and keeps {} from moving there", path(rest)))
+    } else {
+        next(format!("move {} --to {}", path(rest), kept.agent.id), String::new())
+    }
 }
 
 /// Describes the volumes with several current copies. An instance starts on neither of its own, and
