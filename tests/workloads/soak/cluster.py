@@ -403,7 +403,8 @@ class Cluster(Machines):
         """A host without volumes may return as a new agent, which ends its former one."""
         listed = [it for it in ask("agent list") if it["hostname"] == host]
         found = [it["id"] for it in listed if it["presence"] == "HERE"]
-        require(len(found) == 1, f"{host} has the connected agents {found}")
+        # The masters may not have noticed yet that the former process has ended.
+        require(found == [self.registered_as(host)], f"{host} has the connected agents {found}")
         self.dead |= {it["id"] for it in listed} - set(found)
         self.agent_ids[host] = found[0]
 

@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import re
 import shutil
 import signal
 import time
@@ -52,7 +53,8 @@ class Machines(Manual):
             mkdir /mnt/backups; mount --bind /run/shared /mnt/backups""")
         self.addresses = (f"192.0.2.{it}" for it in itertools.cycle(range(10, 250)))
         self.enabled, self.off, self.cut_off = set(), set(), set()
-        self.started = {}
+        # The time of each unit's last start, and the size of its log then.
+        self.started, self.logged = {}, {}
 
     def new_address(self):
         return next(it for it in self.addresses if not path(it, "").exists())
@@ -118,12 +120,21 @@ class Machines(Manual):
                 self.enabled.add((host, unit))
                 if self.is_running(host, unit):
                     return
+                file = Path(f"{host}-{unit}.log")
                 self.started[host, unit] = time.monotonic()
+                self.logged[host, unit] = file.stat().st_size if file.exists() else 0
             case ["systemctl", "stop", unit] | ["systemctl", "disable", "--now", unit]:
                 self.enabled.discard((host, unit))
                 if not self.is_running(host, unit):
                     return
         super().run_on(host, command)
+
+    def registered_as(self, host):
+        """Returns the id that an agent has got since its last start, if any."""
+        file = Path(f"{host}-{AGENT}.log")
+        text = file.read_bytes()[self.logged.get((host, AGENT), 0) :] if file.exists() else b""
+        ids = re.findall(rb'registered agent_id="([\w-]+)"', text)
+        return ids[-1].decode() if ids else None
 
     def systemctl(self, verb, host, unit=None):
         unit = unit or self.unit_of(host)
