@@ -160,7 +160,8 @@ class Operator:
             agent, role, volume = found.groups()
             return self.restore_backup(role, agent, volume)
         if found := re.search(r"holdfast (volume forget \w+)", text):
-            return self.forget(found[1], re.search(r"\w+/([\w.-]+)\b", finding["what"])[1])
+            # The finding names the volume as ROLE/ID, or its last copy as AGENT/ROLE/ID.
+            return self.forget(found[1], re.search(r"/([\w.-]+) ", finding["what"])[1])
         if found := re.match(r"(?:to keep \S+, )?run `holdfast (volume destroy (\S+)/\w+/(\S+))`", text):
             return self.is_dispensable(found[2], found[3]) and self.attempt(f"{found[1]} --yes")
         if found := re.search(r"out of its file, and run `holdfast (volume destroy (\S+)/\w+/(\S+))`", text):

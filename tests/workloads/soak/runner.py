@@ -68,7 +68,10 @@ class Run:
         for duty in cluster.tidy, cluster.reapply, cluster.keeper.repair, cluster.timers.repair:
             with suppress(Failed):
                 duty()
-        return self.operator.follow()
+        found = self.operator.follow()
+        # The pipeline creates what the operator has accepted as lost.
+        cluster.spawn("pipeline", "apply", "-f", FILE)
+        return found
 
     def finish(self, job):
         def look():
@@ -89,8 +92,6 @@ class Run:
             found = self.repair()
             for job in cluster.jobs:
                 raise Failed(f"`{job.name}` does not end: {job.error}")
-            # The pipeline creates what the operator has accepted as lost.
-            cluster.spawn("pipeline", "apply", "-f", FILE)
             require(not found, f"doctor still reports {found}")
             require(not cluster.timers.running, f"{list(cluster.timers.running)} still run")
             require(not cluster.may_differ, "the wanted state cannot be applied")
