@@ -856,6 +856,9 @@ pub struct Transfer {
     /// Present on the target.
     #[prost(message, optional, tag = "6")]
     pub source: ::core::option::Option<TransferSource>,
+    /// The source must record in its stamps that the volumes are moving away.
+    #[prost(bool, tag = "7")]
+    pub stamps_source: bool,
 }
 impl ::prost::Name for Transfer {
     const NAME: &'static str = "Transfer";

@@ -338,6 +338,7 @@ Field { number: 3, name: "is_final", key: "\"is_final\":", kind: FieldKind::Bool
 Field { number: 4, name: "secret", key: "\"secret\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(256)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 6, name: "source", key: "\"source\":", kind: FieldKind::Message(MessageIndex(64)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 7, name: "stamps_source", key: "\"stamps_source\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
 MessageTable { name: "holdfast.agent.TransferReport", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "move_id", key: "\"move_id\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },

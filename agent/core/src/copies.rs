@@ -1,5 +1,5 @@
 //! Keeps the stamp of each volume: whether a job has yet to fill it, which copies it has replaced,
-//! and when it was last used. Restored masters may know none of this.
+//! when it was last used, and whether it has moved away. Restored masters may know none of this.
 //!
 //! A stamp is stored in the transaction of the order that changes it, before work that writes to
 //! the volume starts, and before the end of that work is reported. So no crash leaves a volume
@@ -83,7 +83,7 @@ impl Copies {
         let Some(stamp) = self.stamps.get_mut(&key) else { return };
         (stamp.used_seq, stamp.used_at) = (order.seq, Some(now));
         // Whatever the directory held, it is the instance's data from now on.
-        (stamp.flaw, stamp.generation) = (None, None);
+        (stamp.flaw, stamp.generation, stamp.is_moved_away) = (None, None, false);
         if let Some(Stamping::Launch { generation, parents }) = order.stamping.as_deref() {
             stamp.generation = Some(*generation);
             let own = parents.iter().filter(|(role, id, _)| *role == key.role && *id == key.id);
@@ -109,11 +109,13 @@ impl Copies {
     }
 
     pub(super) fn assign_transfers(&mut self, transfers: &[Transfer]) -> Vec<Action> {
-        let incoming = transfers.iter().filter(|transfer| transfer.source.is_some());
-        let marks = incoming.filter_map(|transfer| {
-            let Transfer { move_id, pass: number, is_final, .. } = *transfer;
-            let pass = Pass { fill: Fill::Transfer, job: move_id.0, number, is_final };
-            self.begin_pass(pass, transfer.volumes.iter().filter_map(VolumeKey::of).collect())
+        let marks = transfers.iter().filter_map(|transfer| {
+            let Transfer { move_id, pass: number, is_final, stamps_source, .. } = *transfer;
+            let keys = transfer.volumes.iter().filter_map(VolumeKey::of).collect();
+            if transfer.source.is_none() {
+                return self.change(keys, |stamp| stamp.is_moved_away |= stamps_source);
+            }
+            self.begin_pass(Pass { fill: Fill::Transfer, job: move_id.0, number, is_final }, keys)
         });
         marks.collect()
     }
@@ -163,7 +165,7 @@ impl Copies {
     /// Records an import, which no order announces, as a use by the next order.
     pub(super) fn on_import(&mut self, key: VolumeKey, next: Seq) -> Option<Action> {
         self.change(vec![key], |stamp| {
-            stamp.used_seq = stamp.used_seq.max(next);
+            (stamp.used_seq, stamp.is_moved_away) = (stamp.used_seq.max(next), false);
             if matches!(stamp.contents, Contents::Filling(_)) {
                 stamp.contents = Contents::Complete;
             }

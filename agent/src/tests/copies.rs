@@ -103,6 +103,7 @@ fn only_the_final_pass_completes_a_moved_volume() {
             move_id,
             pass,
             is_final: pass == 2,
+            stamps_source: false,
             secret: Secret::default(),
             volumes: vec![fixture.volume("v1", 64)],
             source: Some(Source { scheme: Scheme::Http, address, bytes_per_second: None }),
@@ -129,6 +130,29 @@ fn only_the_final_pass_completes_a_moved_volume() {
     agent.step(Event::Received(Fence { incarnation: Incarnation(1), ..fence }, assign(2)));
     agent.step(Event::Opened);
     assert_eq!(agent.registration().copies[0].stamp.contents, Contents::Complete);
+}
+
+#[test]
+fn source_of_a_move_is_marked_until_its_next_launch() {
+    let (fixture, batches) = create("o2", None);
+    fixture.start().serve(&batches);
+    for stamps_source in [false, true] {
+        let mut agent = fixture.start();
+        agent.register();
+        agent.receive(MasterMessage::Transfers(vec![Transfer {
+            move_id: JobId(1),
+            pass: 2,
+            is_final: true,
+            stamps_source,
+            secret: Secret::default(),
+            volumes: vec![fixture.volume("v1", 64)],
+            source: None,
+        }]));
+        drop(agent);
+        assert_eq!(stamp(&mut fixture.start()).is_moved_away, stamps_source);
+    }
+    fixture.start().serve(&[vec![start_task(&fixture, 3)]]);
+    assert!(!stamp(&mut fixture.start()).is_moved_away);
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn copy_with_retries(job: &Job, index: usize) -> bool {
 }
 
 fn copy(job: &Job, index: usize) -> io::Result<()> {
-    let Transfer { move_id, pass, secret, volumes, is_final, source } = &job.transfer;
+    let Transfer { move_id, pass, secret, volumes, is_final, source, .. } = &job.transfer;
     let source = source.as_ref().expect("only a target copies");
     let root = job.open(index)?;
     let index_file = job.scratch.file(&format!("index-{index}"))?;

@@ -104,6 +104,10 @@ pub struct CopyStamp {
     /// The volume that it is a copy of. `None` until the masters have sent that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<VolumeUid>,
+    /// Whether a move has made its final pass since the last use, so that another agent may have a
+    /// newer copy. The source gets no order for the switch, and so cannot know more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_moved_away: bool,
 }
 
 impl CopyStamp {

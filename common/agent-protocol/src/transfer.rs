@@ -51,6 +51,8 @@ pub struct Transfer {
     pub pass: u32,
     /// Whether no task can change the source during this pass.
     pub is_final: bool,
+    /// Whether this agent is the source of a final pass, and must record that in its stamps.
+    pub stamps_source: bool,
     /// The move's secret.
     pub secret: Secret,
     /// This agent's copies of the volumes. Both agents get them in the same order.

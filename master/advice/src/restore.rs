@@ -112,6 +112,8 @@ fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
     let refilled = homes.next().filter(|it| it.is_half_restored() && homes.next().is_none());
     let first = if refilled.is_some() {
         "keep the copy that was being restored; if it stays incomplete, restore it after the finish"
+    } else if *doubt == Doubt::Unreported && copies.first().is_some_and(|it| it.is_moved_away) {
+        "if the agent that it has moved to is lost, and no backup is newer, keep the old copy"
     } else if steps.is_empty() {
         "keep the likely current copy"
     } else {
@@ -127,7 +129,7 @@ fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
         match state.check_choice(copies, copy, true) {
             Ok(()) => {
                 let text = if is_first { first } else { "keep another copy" };
-                let is_safe = *doubt == Doubt::Deferred || copies.len() == 1;
+                let is_safe = *doubt == Doubt::Deferred || copies.len() == 1 && !copy.is_moved_away;
                 let step = Action::KeepCopy { agent, role, volume }.step(text);
                 steps.push(step.giving_up_data(!is_safe));
             }

@@ -26,6 +26,7 @@ use resources::operation::Operation;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
+use crate::state::command::level;
 use crate::state::command::moves::MoveCommand;
 use crate::state::jobs::{Move, Phase};
 use crate::state::reservations::safeguards::volume_name;
@@ -146,7 +147,7 @@ impl Mover {
                 continue;
             }
             for (agent, from) in [(source, None), (target, Some(source_of(job, source)))] {
-                if let Some(transfer) = transfer(job, agent, from) {
+                if let Some(transfer) = transfer(state, job, agent, from) {
                     wanted.entry(agent.id.clone()).or_default().push(transfer);
                 }
             }
@@ -222,11 +223,13 @@ fn source_of(job: &Move, source: &Agent) -> Source {
 /// Returns an agent's transfer for a move. An agent whose disk disagrees with the log gets none,
 /// because its volumes may be older ones. A completed pass stays assigned until the next one, so
 /// that the target keeps its index of what it has copied.
-fn transfer(job: &Move, agent: &Agent, source: Option<Source>) -> Option<Transfer> {
+fn transfer(state: &State, job: &Move, agent: &Agent, source: Option<Source>) -> Option<Transfer> {
+    let is_final = job.phase == Phase::Syncing;
     (job.pass > 0 && agent.accepts_operations().is_ok()).then(|| Transfer {
         move_id: job.id,
         pass: job.pass,
-        is_final: job.phase == Phase::Syncing,
+        is_final,
+        stamps_source: is_final && source.is_none() && state.level() >= level::MOVED_AWAY,
         secret: job.request.secret.clone(),
         volumes: agent.volumes_of_job(job.id),
         source,

@@ -180,3 +180,5 @@ pub const BORROWED_COPIES: u32 = VOLUME_RECORDS;
 pub const DRAINS_IN_SYNC: u32 = VOLUME_RECORDS;
 /// Among the copies in doubt, one that the stamps prove to be outdated ranks after the others.
 pub const SUPERSEDED_RANK: u32 = VOLUME_RECORDS;
+/// The source of a move stamps its copy, which restored masters then do not take for current.
+pub const MOVED_AWAY: u32 = VOLUME_RECORDS;

@@ -34,6 +34,7 @@ impl From<&Transfer> for wire::Transfer {
             move_id: transfer.move_id.0,
             pass: transfer.pass,
             is_final: transfer.is_final,
+            stamps_source: transfer.stamps_source,
             secret: transfer.secret.0.clone(),
             volumes: list_to_wire(&transfer.volumes, Format::Post),
             source: transfer.source.as_ref().map(|source| wire::TransferSource {
@@ -53,6 +54,7 @@ impl TryFrom<wire::Transfer> for Transfer {
             move_id: JobId(transfer.move_id),
             pass: transfer.pass,
             is_final: transfer.is_final,
+            stamps_source: transfer.stamps_source,
             secret: Secret(transfer.secret),
             volumes: list_from_wire("volumes", transfer.volumes)?,
             source: transfer.source.map(|source| Source {

@@ -51,14 +51,17 @@ impl PartialRegistrations {
         // Only a restore needs the stamps.
         let loses_stamps = (level::RESTORE_HOLDS..level::COPY_STATES).contains(&active)
             && !registration.copies.is_empty();
-        let loses_uids = active < level::VOLUME_RECORDS
-            && registration.copies.iter().any(|it| it.stamp.uid.is_some());
+        let loses_records = active < level::VOLUME_RECORDS
+            && registration
+                .copies
+                .iter()
+                .any(|it| it.stamp.uid.is_some() || it.stamp.is_moved_away);
         if !sessions.is_open(id) {
             return;
         }
         if let Some(agent) = overbooked(state, registration) {
             self.0.insert(id, Awaited::Confirmation(agent.id.clone(), agent.last_issued()));
-        } else if loses_disks || loses_shortfall || loses_stamps || loses_uids {
+        } else if loses_disks || loses_shortfall || loses_stamps || loses_records {
             self.0.insert(id, Awaited::LevelAbove(active));
         }
     }

@@ -84,7 +84,8 @@ fn restored_masters_take_the_uid_of_a_stamp_only_at_its_level() {
         let text = format!("register s2 w1 boot=2 fence=c/1/2 {AGENT}");
         let mut registration = Box::new(registration("w1", &Line::new(&text)));
         let (role, volume_id) = name();
-        let stamp = CopyStamp { uid: Some(VolumeUid(7)), ..CopyStamp::default() };
+        let stamp =
+            CopyStamp { uid: Some(VolumeUid(7)), is_moved_away: true, ..CopyStamp::default() };
         registration.copies.push(CopyReport { role, volume_id, stamp, is_in_use: false });
         let message = AgentMessage::Register(registration);
         let event = Event::AgentMessage { session_id: SessionId(2), message };
@@ -92,6 +93,7 @@ fn restored_masters_take_the_uid_of_a_stamp_only_at_its_level() {
         let Some(Action::Propose(origin, proposal)) = actions.pop() else { panic!("{actions:?}") };
         let Proposal::Register { registration, .. } = &proposal else { panic!("{proposal:?}") };
         assert_eq!(registration.copies[0].stamp.uid, expected);
+        assert_eq!(registration.copies[0].stamp.is_moved_away, expected.is_some());
         runner.proposed.push((origin, proposal));
         runner.line("commit");
         assert_eq!(uid(&runner), expected);

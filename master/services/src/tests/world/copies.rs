@@ -5,6 +5,7 @@ use agent_protocol::message::{Fence, Registration};
 use agent_protocol::transfer::Scheme;
 use master_leader::state::Agent;
 use master_leader::state::agents::reconcile::Choice;
+use master_leader::state::command::level;
 use master_leader::state::command::moves::{MoveCommand, MoveSubject};
 use master_leader::state::command::restore::RestoreCommand;
 use master_leader::state::reservations::volumes::CopyState;
@@ -34,6 +35,8 @@ pub(crate) fn report(lost: &State, holder: &Agent, volume: &Resource) -> CopyRep
     let mut stamp = CopyStamp {
         parents: parents.collect(),
         used_seq: holder.confirmed_seq,
+        is_moved_away: lost.level() >= level::MOVED_AWAY
+            && lost.copy_of(holder, volume).is_left_by_move(),
         ..CopyStamp::default()
     };
     if state != CopyState::Filling {

@@ -71,6 +71,8 @@ pub struct ReportedCopy {
     pub has_instance: bool,
     /// Whether a task that the masters know runs on it.
     pub is_used: bool,
+    /// Whether only its stamp tells of a move, whose target may have a newer copy.
+    pub is_moved_away: bool,
     pub(super) checkpoint_id: CheckpointId,
     pub(super) volume: Resource,
     pub(super) is_changed: bool,
@@ -168,7 +170,8 @@ fn candidates(mut copies: Vec<ReportedCopy>) -> Option<Vec<ReportedCopy>> {
     }
     // A move that finished after the backup may have made its leftover the only copy.
     let is_needed = |it: &ReportedCopy| it.is_given_up() && (it.has_instance || it.is_left_by_move);
-    let is_in_doubt = has_rivals(&copies) || copies.iter().any(is_needed);
+    let is_in_doubt =
+        has_rivals(&copies) || copies.iter().any(|it| is_needed(it) || it.is_moved_away);
     // Serial numbers decide nothing, because a later volume may be that of an unfinished job.
     copies.sort_by_key(|it| (!it.has_instance, it.is_given_up()));
     (is_in_doubt && copies.iter().any(|it| it.is_changed)).then_some(copies)
@@ -197,7 +200,8 @@ fn rank(copies: &mut [ReportedCopy], level: u32) {
 /// Returns the position of the copy that the stamps prove to be current.
 fn prove(copies: &[ReportedCopy]) -> Result<usize, Doubt> {
     if !has_rivals(copies) {
-        return Err(Doubt::Leftover);
+        let is_moved_away = copies.iter().any(|it| it.is_moved_away);
+        return Err(if is_moved_away { Doubt::Unreported } else { Doubt::Leftover });
     }
     if copies.iter().any(|it| it.condition == Condition::Unreported) {
         return Err(Doubt::Unreported);
@@ -209,6 +213,12 @@ fn prove(copies: &[ReportedCopy]) -> Result<usize, Doubt> {
         // A copy that was given up does not become current because its rivals are incomplete.
         Verdict::Current(_) if !copies.iter().any(|it| is_complete(it) && !it.is_given_up()) => {
             Err(Doubt::Unusable)
+        }
+        // The target of its move is missing, unless that is a copy which the move did not complete.
+        Verdict::Current(at)
+            if copies[at].is_moved_away && !copies.iter().any(ReportedCopy::is_half_moved) =>
+        {
+            Err(Doubt::Unreported)
         }
         Verdict::Current(at) => Ok(at),
         Verdict::Diverged => Err(Doubt::Diverged),
@@ -292,6 +302,11 @@ impl State {
             let is_filled = !is_changed && recorded == CopyState::Current;
             let report = agent.ownership.reports.get(&name);
             let report = report.filter(|it| !(is_filled && is_partial(it)));
+            // An instance has holds of its own, because a move takes its CPUs and memory along.
+            let is_moved_away = report.is_some_and(|it| it.stamp.is_moved_away)
+                && recorded == CopyState::Current
+                && agent.job_of(volume).is_none()
+                && owner(volume).is_none();
             let condition = match report {
                 Some(report) if is_partial(report) => Condition::Partial,
                 _ if agent.is_awaited() => Condition::Unreported,
@@ -306,9 +321,10 @@ impl State {
                 has_instance: matches!(&identity, Identity::Instance(_, service, index, _)
                     if instances.contains(&(service.as_str(), *index))),
                 is_used: agent.used.contains_one(volume) && !agent.is_awaited(),
+                is_moved_away,
                 checkpoint_id: agent.checkpoint_id.clone(),
                 volume: volume.clone(),
-                is_changed,
+                is_changed: is_changed || is_moved_away,
                 is_settled: holds.rulings.get(&name) == Some(&Ruling::Settled),
                 is_left_by_move: is_changed
                     && recorded.is_given_up()

@@ -273,6 +273,9 @@ impl State {
 
     fn close_doubt(&mut self, copy: &ReportedCopy, ruling: Option<Ruling>) {
         let Some(agent) = self.agent_mut(&copy.agent_id) else { return };
+        if let Some(report) = agent.ownership.reports.get_mut(&copy.name) {
+            report.stamp.is_moved_away = false;
+        }
         let holds = &mut agent.ownership.holds;
         holds.changed.remove_mut(&copy.name);
         match ruling {

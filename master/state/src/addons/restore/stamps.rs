@@ -23,7 +23,13 @@ impl State {
         let is_trusted = !matches!(agent.status, AgentStatus::Regressed(_));
         let stores = self.level >= level::COPY_STATES && is_needed && is_trusted;
         let reports = registration.copies.iter().filter(|_| stores);
-        let reports = reports.map(|it| ((it.role.clone(), it.volume_id.clone()), it.clone()));
+        let reports = reports.cloned().map(|mut it| {
+            let name = (it.role.clone(), it.volume_id.clone());
+            // The agent learns of a choice for this copy only with the next launch.
+            let stored = agent.ownership.reports.get(&name);
+            it.stamp.is_moved_away &= stored.is_none_or(|it| it.stamp.is_moved_away);
+            (name, it)
+        });
         let reports = reports.collect();
         if agent.ownership.reports != reports {
             agent.ownership.reports = reports;
@@ -70,6 +76,7 @@ impl State {
             report.stamp.generation = Some(generation);
             report.stamp.used_seq = record.seq;
             report.stamp.used_at = Some(record.submitted_at);
+            report.stamp.is_moved_away = false;
         }
     }
 }

@@ -343,8 +343,10 @@ fn drop_needless_stamps(state: &State, registration: &mut Registration) {
         registration.copies.shrink_to_fit();
     }
     if state.level() < level::VOLUME_RECORDS {
-        // Masters that were restored to an earlier level meet agents that have uids.
-        registration.copies.iter_mut().for_each(|copy| copy.stamp.uid = None);
+        // Masters that were restored to an earlier level meet agents with the stamps of this one.
+        for copy in &mut registration.copies {
+            (copy.stamp.uid, copy.stamp.is_moved_away) = (None, false);
+        }
     }
     let mut bytes = 0;
     registration.copies.retain(|copy| {
