@@ -5,7 +5,6 @@ from pathlib import Path
 
 import installed
 from commands import ask, execute, must
-from hosts import require
 from installed import MASTER_DIR
 from journal import Violation
 from machines import MASTER
