@@ -9,11 +9,9 @@ use resources::types::id::{AgentId, FrameworkId};
 use schema::{Diagnostics, FrameworkFault};
 
 use crate::facts::Facts;
-use crate::faults::{
-    self, declared, frameworks, outages, returns, shortfalls, splits, teams, unused,
-};
+use crate::faults::{self, frameworks, outages, returns, shortfalls, splits, teams, unused};
 use crate::healing;
-use crate::steps::{Adviser, absences, copies, instances, jobs, losses, trash};
+use crate::steps::{Adviser, absences, copies, declared, instances, jobs, losses, trash};
 
 /// Maximum number of instances whose causes are listed.
 const CAUSES_MAX: usize = 1_000;

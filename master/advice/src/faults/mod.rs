@@ -12,12 +12,10 @@
 //! - `frameworks.rs`: repeated refusals, and offers that are held for long
 //! - `outages.rs`: frameworks that are down, and refused subscriptions
 //! - `splits.rs`: reservations that are split between two agents
-//! - `declared.rs`: what a file has declared once, but two agents have
 //! - `teams.rs`: teams that are not confined, and roles above their quota
 
 pub mod absences;
 mod backups;
-pub(crate) mod declared;
 pub mod drains;
 pub(crate) mod frameworks;
 pub mod obstacles;

@@ -7,8 +7,8 @@ use resources::types::time::Timestamp;
 use schema::{Action, Loss, Remedy, RemedyTopic, Step};
 
 use super::copies::names;
+use super::declared::declared_as;
 use super::{Adviser, REMEDIES_MAX};
-use crate::faults::declared::declared_as;
 use crate::faults::returns;
 
 /// Returns the remedies for the lost volumes that have no old copy.

@@ -20,17 +20,19 @@
 //! - `second_copies.rs`: two copies that may both have been written to
 //! - `losses.rs`: the ways back for a volume that is lost
 //! - `old_copies.rs`: the way back of an instance to the copy from before its move
+//! - `declared.rs`: what a file has declared once, but two agents have
 //! - `moves.rs`: the moves that join volumes, and the old copies that prevent them
 //! - `jobs.rs`: late backups, and jobs that wait
 //! - `guard.rs`: recognizes an advised command that is run late or twice
 
 pub(crate) mod absences;
 pub(crate) mod copies;
+pub(crate) mod declared;
 mod guard;
 pub(crate) mod instances;
 pub(crate) mod jobs;
 pub(crate) mod losses;
-pub(crate) mod moves;
+mod moves;
 mod old_copies;
 pub mod reconcile;
 mod rescue;

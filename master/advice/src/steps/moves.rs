@@ -33,7 +33,7 @@ pub(super) fn request(copy: &VolumeCopy<'_>, target: &AgentId) -> Option<MoveReq
 
 /// Returns the copy in the target's trash that has the id of a volume, and so prevents its move.
 /// A move replaces only what an earlier move has left, and not a copy that an operator gave up.
-pub(crate) fn obstacle<'a>(
+pub(super) fn obstacle<'a>(
     state: &State,
     copy: &VolumeCopy<'_>,
     target: &'a Agent,
@@ -45,7 +45,7 @@ pub(crate) fn obstacle<'a>(
 }
 
 /// Returns the steps that remove such a copy.
-pub(crate) fn removal(old: &VolumeCopy<'_>) -> Vec<Step> {
+pub(super) fn removal(old: &VolumeCopy<'_>) -> Vec<Step> {
     if let Some(step) = if_unreadable(old) {
         return vec![step];
     }

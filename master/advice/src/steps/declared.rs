@@ -13,9 +13,8 @@ use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;
 use schema::{Action, Remedy, RemedyTopic, Step};
 
-use super::REMEDIES_MAX;
+use super::{REMEDIES_MAX, moves};
 use crate::facts::Facts;
-use crate::steps::moves;
 
 pub(crate) fn all(facts: &Facts<'_>) -> Vec<Remedy> {
     // During a restore, the current copy is not known yet.
@@ -109,7 +108,7 @@ impl Site<'_> {
 type Sites<'a> = BTreeMap<&'a AgentId, Site<'a>>;
 
 /// Returns the role and name under which a file has declared the reservation of a resource.
-pub(crate) fn declared_as(resource: &Resource) -> Option<(&Role, &str)> {
+pub(super) fn declared_as(resource: &Resource) -> Option<(&Role, &str)> {
     let bottom = resource.reservations.first()?;
     let mut labels = bottom.labels.as_slice().iter();
     let label = labels.find(|it| it.key.as_str() == ItemKind::Reservation.label())?;
