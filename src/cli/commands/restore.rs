@@ -185,6 +185,11 @@ fn copy_lines(report: &RestoreStatus) -> Vec<String> {
         if let Some(doubt) = volume.doubt {
             lines.push(format!("choose the current copy (likeliest first): {}", doubt.reason()));
             lines.extend(volume.copies.iter().map(choice));
+            // Without a second copy in the list, nothing else shows what the choice loses.
+            if let [_] = volume.copies[..] {
+                let risks = volume.steps.iter().filter(|it| it.gives_up_data);
+                lines.extend(risks.map(|it| format!("{DETAIL_INDENT}gives up data: {}", it.text)));
+            }
         } else {
             lines.push(
                 "by their stamps, the first copy is current and the rest are outdated:".into(),
@@ -199,4 +204,34 @@ fn copy_lines(report: &RestoreStatus) -> Vec<String> {
         lines.extend(copies.map(|it| choice(&CopyEvidence::new(it, CopyCondition::StampMissing))));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use schema::{CopyDoubt, VolumeCopies, build};
+
+    use super::*;
+
+    #[test]
+    fn the_choice_of_a_single_copy_says_whether_it_gives_up_data() {
+        for gives_up_data in [false, true] {
+            let [agent, role, volume] = ["S0", "db", "v1"].map(str::to_owned);
+            let copy = CandidateCopy {
+                agent_id: agent.clone(),
+                role: role.clone(),
+                volume_id: volume.clone(),
+                in_trash: false,
+                has_instance: false,
+            };
+            let step = Action::KeepCopy { agent, role, volume }.step("keep the old copy");
+            let volumes = vec![VolumeCopies::new(
+                Some(CopyDoubt::Unreported),
+                vec![CopyEvidence::new(copy, CopyCondition::Intact)],
+                step.giving_up_data(gives_up_data).into(),
+            )];
+            let lines = copy_lines(&build!(RestoreStatus { volumes }));
+            let risk = lines.get(2).map(|it| it.trim_start());
+            assert_eq!(risk, gives_up_data.then_some("gives up data: keep the old copy"));
+        }
+    }
 }
