@@ -394,7 +394,7 @@ class Cluster(Machines):
         must(f"join {contact} --token {token}", host=host)
 
     def require_restartable(self, host):
-        """A job that is stuck does not count, because it may be waiting for that restart."""
+        """Fails if an agent is down or a job uses it. A stuck job may be waiting for the restart."""
         is_up = host not in self.off and (host, AGENT) in self.enabled
         is_busy = any(host in it.locks and not it.error for it in self.jobs)
         require(is_up and not is_busy, f"{host} is busy")

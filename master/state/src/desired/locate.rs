@@ -142,8 +142,8 @@ impl Planner<'_> {
         };
         let (live, old) = (holders(false), holders(true));
         all.retain(|it| live.is_empty() || live.contains(&it.0.id) || !old.contains(&it.0.id));
-        // Nor is that source the home of a reservation whose current volumes are lost. They could
-        // then be restored only there, where the old copies have their ids.
+        // If the current volumes are lost, ignore that source too. Otherwise their backups could be
+        // restored only on the source, which refuses them because its old copies have the same ids.
         let is_former_home = |agent: &Agent| {
             let mut parts = all.iter().filter(|it| it.0.id == agent.id).map(|it| it.1);
             let is_replaced = |it| self.draft.copy_of(agent, it).replaced_at.is_some();
