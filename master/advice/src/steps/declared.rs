@@ -13,6 +13,8 @@ use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;
 use schema::{Action, Remedy, RemedyTopic, Step};
 
+use super::losses::if_unreadable;
+use super::trash::destroy;
 use super::{REMEDIES_MAX, moves};
 use crate::facts::Facts;
 
@@ -63,6 +65,7 @@ fn replaced_volume(state: &State, agent: &Agent, volume: &Resource) -> Option<Re
             .giving_up_data(true)
             .losing(schema::Loss::Writes),
     ];
+    let steps = if_unreadable(&own).map_or(steps, |it| vec![it]);
     let detail =
         format!("{instance} has left volume {old} for {new}, which may lack its last writes");
     Some(Remedy::new(RemedyTopic::Other, old, steps).because(detail))
@@ -71,7 +74,8 @@ fn replaced_volume(state: &State, agent: &Agent, volume: &Resource) -> Option<Re
 /// Describes the old copy of a declared volume whose instance has gone on with a volume of its own.
 /// A file that still lists the volume needs an agent without such a copy, and may find none.
 fn blocking_copy(state: &State, agent: &Agent, volume: &Resource) -> Option<Remedy> {
-    state.copy_of(agent, volume).is_left_by_move().then_some(())?;
+    let own = state.copy_of(agent, volume);
+    own.is_left_by_move().then_some(())?;
     let copies = state.record_of(agent, volume).copies;
     let mut kept = copies.iter().filter(|it| !it.state.is_given_up()).peekable();
     (kept.peek().is_some() && kept.all(|it| !is_borrowed(it.volume))).then_some(())?;
@@ -79,10 +83,7 @@ fn blocking_copy(state: &State, agent: &Agent, volume: &Resource) -> Option<Reme
     let old = format!("{}/{}/{}", agent.id, volume.reservation_role()?, volume.volume_id()?);
     let steps = vec![
         Action::Wait.step("take the volume out of its file, and wait until the trash is emptied"),
-        Action::Manual
-            .step(format!("run `holdfast volume destroy {old}`"))
-            .giving_up_data(true)
-            .losing(schema::Loss::Writes),
+        if_unreadable(&own).unwrap_or_else(|| destroy(&old).losing(schema::Loss::Writes)),
     ];
     let detail = format!(
         "its instance has left volume {old}, and this old copy keeps a file from creating it there"
