@@ -137,14 +137,19 @@ impl Listed {
 
 /// Lists the snapshots, oldest first. A missing repository has none.
 pub(super) async fn list(restic: &Restic<'_>) -> io::Result<Vec<Listed>> {
+    Ok(list_if_present(restic).await?.unwrap_or_default())
+}
+
+/// Like [`list`], but returns `None` if the repository is missing.
+pub(super) async fn list_if_present(restic: &Restic<'_>) -> io::Result<Option<Vec<Listed>>> {
     let all: Vec<Value> =
         match restic.output(&Call::new(["snapshots", "--json", "--no-lock"])).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             output => serde_json::from_str(&output?)?,
         };
     let mut all: Vec<Listed> = all.into_iter().map(Listed).collect();
     all.sort_by_cached_key(|it| (it.origin().map(|it| it.generation), it.number("captured_ms")));
-    Ok(all)
+    Ok(Some(all))
 }
 
 /// Removes these snapshots, the others of their jobs, and those of jobs without a complete one.

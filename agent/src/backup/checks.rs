@@ -21,12 +21,12 @@ pub(super) async fn probe(restic: &Restic<'_>, probe: &Probe) -> io::Result<()> 
         target.test_write().await.map_err(within(format!("cannot write to {parent}")))?;
     }
     let exists = names.iter().any(|it| it == name);
-    let all = if exists { catalog::list(restic).await? } else { Vec::new() };
-    let all: Vec<_> = all.iter().filter_map(catalog::Listed::complete).collect();
+    let listed = if exists { catalog::list_if_present(restic).await? } else { None };
+    let all: Vec<_> = listed.iter().flatten().filter_map(catalog::Listed::complete).collect();
     let is_missing = |id: &&String| !all.iter().any(|it| it.id.starts_with(*id));
     match probe.snapshots.iter().filter(is_missing).count() {
         0 => {}
-        _ if all.is_empty() => return store::repository_is_missing(repository),
+        _ if listed.is_none() => return store::repository_is_missing(repository),
         count => {
             return fail(format!(
                 "{repository} lacks {count} of the listed backups; find what removes its files, \

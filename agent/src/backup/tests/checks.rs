@@ -48,6 +48,10 @@ fn snapshots_are_ordered_by_the_leader_and_probed_for_strangers() {
     rig.fails(probe(&[&older, &newer]), "lacks 1 of the listed backups");
     back_up_as(&rig, origin("staging", 1), "4");
     rig.fails(probe(&[&newer]), "another cluster");
+    rig.shell("rm $RESTIC_REPOSITORY/snapshots/*");
+    rig.fails(probe(&[&newer]), "lacks 1 of the listed backups");
+    rig.shell("rm -r $RESTIC_REPOSITORY/*");
+    rig.fails(probe(&[&newer]), "earlier backups is missing");
     rig.shell("rm -r $WORK/target/db");
     rig.fails(probe(&[&newer]), "earlier backups is missing");
     assert_eq!(rig.run(probe(&[])), WorkStatus::Done);
