@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 from commands import ask, must
+from data import KEEPER
 
 from .step import kind
 
@@ -33,10 +34,15 @@ def add_team(step):
     cluster, name = step.cluster, f"team{step.number}"
     step.attempt(f"principal create {name} --role {name} --user nobody")
     cluster.attempt(f"team set {name} --user nobody --backup-dir /mnt/backups/{name}")
-    cluster.attempt(f"principal update {name} --role {name},scratch")
     cluster.attempt(f"secret set password --role {name} --from-file -", stdin="of the team")
     ends = f"secret delete password --role {name}", f"principal delete {name}", f"team delete {name}"
     step.later(lambda: [cluster.undo(f"{it} --yes") for it in ends])
+
+
+@kind
+def change_roles_of_framework(step):
+    step.attempt(f"principal update {KEEPER} --role {KEEPER},scratch{step.number}")
+    step.later(lambda: step.cluster.undo(f"principal update {KEEPER} --role {KEEPER}"))
 
 
 @kind
