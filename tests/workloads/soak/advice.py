@@ -302,6 +302,19 @@ class Operator:
                     self.restore_backup(KEEPER, found["loss"]["agent_id"], KEEPER)
                 else:
                     self.forget(f"volume forget {found['uid']}", KEEPER)
+            elif found and not any("purge" in it.name for it in self.cluster.jobs):
+                self.reserve_for_framework()
+
+    def reserve_for_framework(self):
+        """As its guide says, the example takes a volume without CPUs only if its operator adds them."""
+        keeper = self.cluster.keeper
+        volumes = [it for it in keeper.listed("volume") if not is_trashed(it)]
+        has_cpus = any("cpus" in it["quantities"] for it in keeper.listed("reservation"))
+        if len(volumes) == 1 and not has_cpus and not ask("restore status")["open"]:
+            self.attempt(
+                f"reservation create --agent {volumes[0]['agent_id']} --role {KEEPER} "
+                f"--resources cpus:0.25;mem:64 --label keeper={KEEPER} --credential keeper.json"
+            )
 
     def repeat_old_advice(self):
         """Runs old advice while all is well, so that each command must be refused."""
