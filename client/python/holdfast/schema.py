@@ -114,7 +114,7 @@ class VolumeCopy(TypedDict):
 
 
 class VolumeLoss(TypedDict):
-    """`cause` is agent_gone, destroyed or forgotten."""
+    """`cause` is agent_gone, destroyed, forgotten or unreported."""
 
     agent_id: str
     time: float

@@ -111,7 +111,8 @@ pub struct VolumeLoss {
     pub agent_id: String,
     /// The Unix time at which the loss was recorded.
     pub time: f64,
-    /// `agent_gone`, `destroyed` while it was unavailable, or `forgotten` by a reconciliation.
+    /// `agent_gone`, `destroyed` while it was unavailable, `forgotten` by a reconciliation, or
+    /// `unreported` by any agent after a restore of the masters.
     pub cause: String,
 }
 

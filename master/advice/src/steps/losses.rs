@@ -1,7 +1,7 @@
 //! The ways back for a volume that is lost: the newest data first, and an empty start last.
 
 use master_leader::state::State;
-use master_leader::state::reservations::volumes::{User, VolumeCopy, VolumeRecord};
+use master_leader::state::reservations::volumes::{LossCause, User, VolumeCopy, VolumeRecord};
 use resources::resource::Resource;
 use resources::types::time::Timestamp;
 use schema::{Action, Loss, Remedy, RemedyTopic, Step};
@@ -51,6 +51,10 @@ pub(super) fn ways_back(
     let gone = record.loss.and_then(|it| state.gone_agent_by_checkpoint(&it.checkpoint_id));
     let gone = gone.filter(|it| adviser.facts.returned.contains(&it.checkpoint_id));
     let mut steps = Vec::from_iter(gone.map(|it| returns::adopt(state, it)));
+    if record.loss.is_some_and(|it| it.cause == LossCause::Unreported) {
+        let text = "if it has moved, bring back its new agent; if it was deleted, accept the loss";
+        steps.push(Action::Manual.step(text));
+    }
     let waiting = record.copies.iter().find(|it| it.awaits_import);
     let is_backup_newer = record.saved_at > old.and_then(|it| it.replaced_at);
     let backup = backup(state, record, waiting);

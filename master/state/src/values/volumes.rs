@@ -111,6 +111,8 @@ pub enum LossCause {
     Destroyed,
     /// A reconciliation forgot it, because its agent no longer had it.
     Forgotten,
+    /// It has left its agent since the backup of the masters, and no agent has reported it.
+    Unreported,
 }
 
 impl fmt::Display for Loss {
@@ -123,6 +125,9 @@ impl fmt::Display for Loss {
                 write!(f, "was destroyed on agent {id} while it was unavailable")
             }
             LossCause::Forgotten => write!(f, "was missing when agent {id} was reconciled"),
+            LossCause::Unreported => {
+                write!(f, "has disappeared from agent {id} since the masters' backup")
+            }
         }
     }
 }

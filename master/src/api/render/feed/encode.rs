@@ -264,6 +264,7 @@ pub(crate) const fn loss_cause(cause: LossCause) -> &'static str {
         LossCause::AgentGone => "agent_gone",
         LossCause::Destroyed => "destroyed",
         LossCause::Forgotten => "forgotten",
+        LossCause::Unreported => "unreported",
     }
 }
 

@@ -166,18 +166,24 @@ impl State {
         let is_needed = old.has_all_data(copy)
             && !self.recorded_state(old, copy).is_given_up()
             && !self.has_instance_left(old, copy);
-        let tag =
-            old.tag(copy).filter(|tag| is_needed && !self.goes_on_elsewhere(old, copy, tag))?;
+        let goes_on = |tag| self.goes_on_elsewhere(old, (copy, tag), cause);
+        let tag = old.tag(copy).filter(|tag| is_needed && !goes_on(tag))?;
         old.loss(now, (copy, tag), old.owner(copy), cause)
     }
 
     /// Returns whether a volume has a complete copy in use on another agent, and so is not lost.
-    fn goes_on_elsewhere(&self, agent: &Agent, copy: &Resource, tag: &Tag) -> bool {
+    fn goes_on_elsewhere(
+        &self,
+        agent: &Agent,
+        (copy, tag): (&Resource, &Tag),
+        cause: LossCause,
+    ) -> bool {
         // Restored masters do not know of the moves after their backup.
         let may_have_others = tag.history().is_copied || agent.has_holds();
         may_have_others
-            && self.copies_with(tag.uid, copy).into_iter().any(|(holder, it)| {
+            && self.namesakes(copy).into_iter().any(|(holder, it)| {
                 holder.checkpoint_id != agent.checkpoint_id
+                    && holder.uid_of(it).is_some_and(|uid| cause.is_ended_by(tag.uid, uid))
                     && holder.has_all_data(it)
                     // A declared volume stays current after its instance has left it.
                     && holder.history(it).replaced_at.is_none()
@@ -211,7 +217,9 @@ impl State {
         volume: &Resource,
     ) -> Option<Vec<Effect>> {
         let (agent, key) = (self.agent(&record.agent_id)?, (volume_name(volume)?, record.seq));
-        let Destroyed { tag, ending, .. } = agent.ownership.tags.destroyed.get(&key)?;
+        let Destroyed { tag, ending, was_unavailable } =
+            agent.ownership.tags.destroyed.get(&key)?;
+        let cause = if *was_unavailable { LossCause::Destroyed } else { LossCause::Unreported };
         // An instance that has gone on with a later volume, even on this agent, misses nothing.
         let is_replaced = || {
             let mut later = self.copies_of_instance(volume).into_iter().flatten();
@@ -220,12 +228,11 @@ impl State {
         match ending {
             Ending::Lost(creator)
                 if !is_replaced()
-                    && !self.goes_on_elsewhere(agent, volume, tag)
+                    && !self.goes_on_elsewhere(agent, (volume, tag), cause)
                     && !self.is_discarded_by_service(agent, volume)
                     && !self.has_instance_left(agent, volume) =>
             {
-                let loss =
-                    agent.loss(now, (volume, tag), creator.as_ref(), LossCause::Destroyed)?;
+                let loss = agent.loss(now, (volume, tag), creator.as_ref(), cause)?;
                 Some(self.record_losses(vec![loss]))
             }
             // The old copies of a deleted volume wait for no successor.
@@ -290,9 +297,8 @@ impl State {
         let Some(volume) = new.total.find_volume(&name.0, &name.1) else {
             new.ownership.tags.get(name)?;
             self.agent_mut(&new.id)?.ownership.tags.remove(name);
-            // Restored masters forget what was destroyed or moved after their backup.
-            let (old, copy) = old.filter(|it| !it.is_unreconciled()).zip(earlier)?;
-            let loss = self.loss_by(now, old, &copy.volume, LossCause::Forgotten)?;
+            let (old, copy) = old.zip(earlier)?;
+            let loss = self.loss_by(now, old, &copy.volume, old.cause_of_absence(&copy.volume)?)?;
             events.extend(self.record_losses(vec![loss]));
             return None;
         };
@@ -341,8 +347,9 @@ impl State {
         }
         let name = Self::stable_name(volume)?;
         // An instance has one volume of each name, whereas a framework may have many.
-        let ended =
-            self.losses_of(&name).filter(|it| it.uid == uid || Self::is_instance_volume(volume));
+        let ended = self
+            .losses_of(&name)
+            .filter(|it| it.cause.is_ended_by(it.uid, uid) || Self::is_instance_volume(volume));
         let ended = Vec::from_iter(ended.map(|it| it.uid));
         Some(ended.into_iter().filter_map(|uid| self.clear_loss(&name, uid)).collect())
     }
@@ -401,6 +408,17 @@ impl State {
 }
 
 impl Agent {
+    /// Returns why a volume that a reconciliation forgets is lost, unless another agent has it.
+    fn cause_of_absence(&self, volume: &Resource) -> Option<LossCause> {
+        if !self.is_unreconciled() {
+            return Some(LossCause::Forgotten);
+        }
+        // Restored masters cannot tell a deletion from a move to an agent that never reports.
+        // Frameworks delete volumes all the time, and instances have holds of their own.
+        let is_of_operator = self.owner(volume).is_none() && !State::is_instance_volume(volume);
+        is_of_operator.then_some(LossCause::Unreported)
+    }
+
     /// An agent forgets that a name was unavailable when it creates or destroys that volume.
     pub(crate) fn note_executed(&mut self, operation: &Operation) {
         if let Operation::Create { volumes } | Operation::Destroy { volumes } = operation

@@ -43,6 +43,14 @@ impl Agent {
     }
 }
 
+impl LossCause {
+    /// Returns whether a current copy of the same name ends the loss. Restored masters do not know
+    /// which volumes have replaced those of their backup, so any may be the successor.
+    pub(super) fn is_ended_by(self, lost: VolumeUid, found: VolumeUid) -> bool {
+        lost == found || self == Self::Unreported
+    }
+}
+
 impl State {
     /// Returns the unconfirmed losses, by name.
     pub fn losses(&self) -> impl Iterator<Item = &Loss> {

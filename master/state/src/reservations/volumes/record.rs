@@ -147,11 +147,19 @@ impl State {
     /// Returns the copies that have a uid. `like` is any of them, because all share a name apart
     /// from serial numbers. Visits every agent.
     pub(super) fn copies_with(&self, uid: VolumeUid, like: &Resource) -> Vec<(&Agent, &Resource)> {
-        let Some((role, stem)) = Self::stable_name(like) else { return Vec::new() };
+        let mut copies = self.namesakes(like);
+        copies.retain(|(agent, it)| agent.tag(it).is_some_and(|tag| tag.uid == uid));
+        copies
+    }
+
+    /// Returns the volumes whose name is that of `like`, apart from serial numbers. Visits every
+    /// agent.
+    pub(super) fn namesakes(&self, like: &Resource) -> Vec<(&Agent, &Resource)> {
+        let Some(name) = Self::stable_name(like) else { return Vec::new() };
         let named = self.agents().flat_map(|agent| {
-            agent.total.volumes_starting_with(&role, &stem).map(move |it| (agent, it))
+            agent.total.volumes_starting_with(&name.0, &name.1).map(move |it| (agent, it))
         });
-        named.filter(|(agent, it)| agent.tag(it).is_some_and(|tag| tag.uid == uid)).collect()
+        named.filter(|(_, it)| Self::stable_name(it).as_ref() == Some(&name)).collect()
     }
 
     fn join<'a>(

@@ -59,7 +59,8 @@ impl Tag {
 pub(super) enum Ending {
     /// Its newest data was intact, so somebody wants the volume gone.
     Deleted,
-    /// Its current copy could not be used. Names the framework that had created it.
+    /// Its current copy could not be used, or restored masters had not found it. Names the
+    /// framework that had created it.
     Lost(Option<FrameworkId>),
     /// The copy was old, incomplete, never used, or both given up and unavailable.
     Spare,
@@ -71,7 +72,7 @@ pub(crate) struct Destroyed {
     pub(super) tag: Tag,
     pub(super) ending: Ending,
     /// Whether it was unavailable when the DESTROY was accepted.
-    was_unavailable: bool,
+    pub(super) was_unavailable: bool,
 }
 
 /// The tags of one agent. Empty below `level::VOLUME_RECORDS`.
@@ -225,13 +226,22 @@ impl Agent {
     fn ending(&self, volume: &Resource, name: &VolumeName) -> Ending {
         if !self.has_all_data(volume) || self.is_unused_volume(name) {
             Ending::Spare
-        } else if self.recorded_state(volume) == CopyState::Lost {
+        } else if self.recorded_state(volume) == CopyState::Lost || self.awaits_successor(volume) {
             Ending::Lost(self.owner(volume).cloned())
         } else if self.is_available(name) && self.history(volume).replaced_at.is_none() {
             Ending::Deleted
         } else {
             Ending::Spare
         }
+    }
+
+    /// Returns whether restored masters know only from its stamp that a copy has moved away.
+    fn awaits_successor(&self, volume: &Resource) -> bool {
+        let report = volume_name(volume).and_then(|name| self.ownership.reports.get(&name));
+        report.is_some_and(|it| it.stamp.is_moved_away)
+            && self.doubt(volume).is_some()
+            && self.recorded_state(volume) == CopyState::Current
+            && !State::is_instance_volume(volume)
     }
 }
 
