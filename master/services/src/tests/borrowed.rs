@@ -134,6 +134,12 @@ fn an_operator_can_keep_the_borrowed_volume_after_a_restore() {
     world.settle();
     assert_eq!([used(&world), world.reserved(0)], ["c-S0/db-0-data", RUNNING]);
     assert!(world.reserved(1).ends_with('!'), "{}", world.reserved(1));
+
+    // The copy in the trash does not become the instance's home when its agent is removed.
+    world.apply(CommandKind::MarkGone { agent_id: agent(1) });
+    world.settle();
+    assert_eq!(world.state.locate_instance("db-0").unwrap().1, agent(0));
+    assert_eq!([used(&world), world.reserved(0)], ["c-S0/db-0-data", RUNNING]);
 }
 
 #[test]

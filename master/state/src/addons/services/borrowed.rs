@@ -107,9 +107,16 @@ impl Service {
     ) -> Vec<(&'a Site, &'a str)> {
         let sites = holdings.sites(*index).iter();
         let sites = sites.filter(|it| it.role == *role && self.abandonment(it).is_none());
-        sites
-            .flat_map(|site| self.volumes(state, site).into_iter().map(move |it| (site, it.0)))
-            .collect()
+        let volumes =
+            sites.flat_map(|site| self.volumes(state, site).into_iter().map(move |it| (site, it)));
+        // A site lists all volumes of a gone agent, but one that was in the trash ends no loan.
+        let was_trashed = |site: &Site, volume: &Resource| {
+            let gone = state.gone_agent(&site.agent_id);
+            state.level >= level::BORROWED_COPIES
+                && gone.is_some_and(|gone| gone.kept_volumes().all(|it| it != volume))
+        };
+        let kept = volumes.filter(|(site, (_, volume))| !was_trashed(site, volume));
+        kept.map(|(site, (name, _))| (site, name)).collect()
     }
 
     pub(super) fn has_volume(&self, state: &State, holdings: &Holdings, slot: &Slot) -> bool {
