@@ -118,7 +118,7 @@ class Cluster(Machines):
         # The agents whose work directory went back to an image in this round.
         self.reverted = set()
         self.hung, self.hidden = set(), []
-        self.is_restored = self.has_left_files = False
+        self.is_restored = self.is_restored_since_keys = self.has_left_files = False
         self.backups, self.backup_numbers, self.issued = [], itertools.count(), 0
         self.retired_secrets, self.retired_authorities = [], []
         # The advised commands that name a lost machine, to run again once all is well.
@@ -286,7 +286,7 @@ class Cluster(Machines):
         self.client.go_back(last_call)
         self.new_disks |= self.earlier_disks & set(self.agents)
         self.has_left_release = self.started_on_release
-        self.may_differ = self.is_restored = self.has_left_files = True
+        self.may_differ = self.is_restored = self.is_restored_since_keys = self.has_left_files = True
         self.exempt_from_budget()
         if issued != self.issued:
             self.timers.outdated.update(TIMERS)
@@ -376,6 +376,7 @@ class Cluster(Machines):
 
     def save_keys(self):
         must("snapshot keys cluster.keys")
+        self.is_restored_since_keys = False
         # The last release takes only the newest keys, which may not fit an earlier backup.
         if self.is_release and self.backups:
             self.save_masters()

@@ -43,6 +43,9 @@ def back_up_masters(step):
 def rehearse_restore(step):
     step.require_this_release()
     step.lock("keys")
+    # As the manual says, a restore can bring back secrets that need an earlier key.
+    if step.cluster.is_restored_since_keys:
+        step.cluster.save_keys()
     step.cluster.save_masters()
     result = execute(f"drill restore {step.cluster.backups[-1].file} --keys cluster.keys")
     if result.is_refused:
