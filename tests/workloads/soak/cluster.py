@@ -198,7 +198,9 @@ class Cluster(Machines):
         if any(not is_trashed(it) for it in copies):
             return
         if self.trashed in [it["volume"] for it in copies] and not self.lacks_plain:
-            self.attempt(f"volume restore {self.trashed}")
+            # That may be an old copy by now, whose successor is lost.
+            losses = [(PLAIN, ROLLBACK)] * self.data.may_lose(PLAIN)
+            self.attempt(f"volume restore {self.trashed}", losses)
         if self.lacks_plain:
             working = {it["hostname"] for it in ask("agent list") if it["state"] == "active"}
             working = (working & set(self.agents)) - {copy["hostname"] for copy in copies}
