@@ -12,7 +12,7 @@ from pathlib import Path
 import hosts
 from cluster import FILE, TOKEN_PREFIX, agent_states, instances, open_jobs, open_purges
 from commands import TIMEOUT, ask, execute, must
-from data import BORROWED, PLAIN, VOLUMES, members
+from data import BORROWED, PLAIN, VOLUMES, members, owner_of
 from hosts import Failed, holdfast, require, until
 from journal import Violation, is_available, service_of
 from machines import AGENT, DATA_DIR, WORK_DIR, path
@@ -91,6 +91,11 @@ def file_applies_unchanged():
 def is_spread_and_movable(cluster):
     """Nothing that earlier jobs have left on a host may keep an instance from moving there."""
     serving = {name: it for name, it in cluster.data.serving().items() if name in cluster.wanted()}
+    # A borrowed volume keeps its id. So the operator must destroy the copies that a restore of the
+    # masters has put in the trash, as the manual says.
+    for it in ask("volume list") if owner_of(BORROWED) in serving else []:
+        if it["id"] == BORROWED and is_trashed(it) and it.get("move_id") is None:
+            cluster.attempt(f"volume destroy {it['agent_id']}/{it['role']}/{BORROWED} --yes")
     for name in serving:
         used = [run.host for other, run in serving.items() if service_of(other) == service_of(name)]
         require(len(used) == len(set(used)), f"{service_of(name)} runs on {used}")
