@@ -83,7 +83,6 @@ impl Script {
             "time-out" => world.awaited.clear(),
             "return" => drop(world.disconnected.remove(&agent(number(0)))),
             "gone" => world.apply(CommandKind::MarkGone { agent_id: agent(number(0)) }),
-            "readmit" => world.apply(CommandKind::AdoptGone { agent_id: agent(number(0)) }),
             "lose-disk" => world.reboot(number(0), true),
             "forget-orders" => {
                 // Such an agent confirms nothing, so no pass may follow.

@@ -50,6 +50,7 @@ pub(crate) fn run(world: &mut World, command: &str, words: &[&str]) -> Vec<Strin
             world.reboot(number(0), false);
             return Vec::new();
         }
+        "adopt-only" => CommandKind::AdoptGone { agent_id: agent(number(0)) },
         "finish-import" => return finish_import(world, number(0)),
         "move-reservation" | "start-reservation-move" => {
             let found = volume(world, number(1), words[0]);
