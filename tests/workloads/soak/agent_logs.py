@@ -10,7 +10,7 @@ from cluster import agent_states
 from commands import log
 from data import owner_of
 from journal import ROLLBACK
-from machines import AGENT, path
+from machines import AGENT, DATA_DIR, WORK_DIR, path
 
 
 def follow(cluster):
@@ -26,8 +26,10 @@ def follow(cluster):
             # Masters at new addresses reach only the agents that have their checkpoint and address.
             is_rebuilding = re.search("asking the masters|rebuilding the", last_start)
             if is_rebuilding or host not in agent_states():
-                cluster.join(host, f"--agent {cluster.agent_ids[host]}" if is_rebuilding else "")
+                cluster.join_as_before(host) if is_rebuilding else cluster.join(host)
                 cluster.systemctl("restart", host)
+        elif "these masters have no record of it" in last_line:
+            start_as_new_agent(cluster, host)
         elif "--rebuild-checkpoint" in last_line:
             if found := re.search(r"newest data: (.*); move them aside", last_line):
                 for folder in found[1].split(", "):
@@ -41,6 +43,17 @@ def knows_a_master(cluster, host):
     files = [path(host, "/etc/holdfast/agent.toml"), *path(host, "/var/lib").glob("**/known-masters")]
     known = "".join(it.read_text() for it in files)
     return any(f"{it}:" in known for it in cluster.masters)
+
+
+def start_as_new_agent(cluster, host):
+    """Follows the runbook for an agent that is newer than the masters' backup."""
+    cluster.power_off(host)
+    cluster.systemctl("stop", host)
+    for folder in path(host, DATA_DIR).glob("volumes/roles/*/*"):
+        move_aside(cluster, host, folder)
+    cluster.replace_disk(host, WORK_DIR)
+    cluster.power_on(host)
+    cluster.systemctl("start", host)
 
 
 def move_aside(cluster, host, folder):

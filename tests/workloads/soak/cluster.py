@@ -396,6 +396,12 @@ class Cluster(Machines):
         token = must(f"token create {flags}")
         must(f"join {contact} --token {token}", host=host)
 
+    def join_as_before(self, host):
+        """Restored masters have no token for an agent that joined after their backup."""
+        agent = self.agent_ids[host]
+        known = [it["id"] for flag in ("", "--gone") for it in ask(f"agent list {flag}")]
+        self.join(host, f"--agent {agent}" if agent in known else "")
+
     def require_restartable(self, host):
         """Fails if an agent is down or a job uses it. A stuck job may be waiting for the restart."""
         is_up = host not in self.off and (host, AGENT) in self.enabled

@@ -44,7 +44,7 @@ def bring_back(cluster, host, authorities):
         cluster.power_on(host)
         if must("ca export") != authorities:
             path(host, "/etc/holdfast/agent/ca.pem").unlink(missing_ok=True)
-            cluster.join(host, f"--agent {agent}")
+            cluster.join_as_before(host)
         cluster.systemctl("restart", host)
 
     return [adopt, join_again]
@@ -139,7 +139,7 @@ def reinstall_host(step):
     path(host, "/etc/holdfast").mkdir()
     step.later(
         partial(cluster.power_on, host),
-        partial(cluster.join, host, f"--agent {cluster.agent_ids[host]}"),
+        partial(cluster.join_as_before, host),
         partial(cluster.systemctl, "enable --now", host),
         partial(cluster.learn_agent_id, host),
     )
