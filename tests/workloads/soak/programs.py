@@ -137,7 +137,18 @@ class Timers:
 
     def announce(self, missed):
         """Returns the stages in which all timers learn of a change. `missed` gets those that fail."""
-        return [*self.runs(*TIMERS), lambda: missed.update(it for it in TIMERS if self.errors[it])]
+
+        def require_informed():
+            """A run can succeed without having learned, so the manual says to check and repeat."""
+            self.require_idle(TIMERS)
+            missed.update(it for it in TIMERS if self.errors[it])
+            problems = {it["principal"]: it.get("problem") or "" for it in ask("context timers")}
+            behind = [it for it in TIMERS.keys() - missed if "not learned" in problems.get(it, "")]
+            for name in behind:
+                self.start(name)
+            require(not behind, f"the timers {behind} have not learned of the change")
+
+        return [*self.runs(*TIMERS), require_informed]
 
     def run(self, *names):
         for stage in self.runs(*names):
