@@ -19,7 +19,7 @@ pub enum RebuildRefusal {
     #[error(
         "cluster {0} has no agent with the checkpoint id {1}: the disk belongs to \
          another cluster, or these masters have no record of it; check --master and \
-         meta/checkpoint_id"
+         meta/checkpoint_id, and see \"A corrupt checkpoint\" in docs/recover/runbook.md"
     )]
     Unknown(ClusterId, CheckpointId),
     /// An operator has removed the agent.
