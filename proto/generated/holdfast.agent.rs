@@ -450,6 +450,9 @@ pub struct TaskReport {
     pub task_id: ::prost::alloc::string::String,
     #[prost(enumeration = "super::super::mesos::v1::TaskState", tag = "3")]
     pub state: i32,
+    /// Present if its last status is acknowledged. Only then may the leader send RepeatStatus.
+    #[prost(message, optional, tag = "4")]
+    pub acknowledged: ::core::option::Option<CheckResults>,
 }
 impl ::prost::Name for TaskReport {
     const NAME: &'static str = "TaskReport";
@@ -459,6 +462,24 @@ impl ::prost::Name for TaskReport {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/holdfast.agent.TaskReport".into()
+    }
+}
+/// The results of a task's checks, as far as a status mentions them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckResults {
+    #[prost(bool, optional, tag = "1")]
+    pub healthy: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "2")]
+    pub passes_check: ::core::option::Option<bool>,
+}
+impl ::prost::Name for CheckResults {
+    const NAME: &'static str = "CheckResults";
+    const PACKAGE: &'static str = "holdfast.agent";
+    fn full_name() -> ::prost::alloc::string::String {
+        "holdfast.agent.CheckResults".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/holdfast.agent.CheckResults".into()
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -709,7 +730,7 @@ pub struct MasterEnvelope {
     pub fence: ::core::option::Option<Fence>,
     #[prost(
         oneof = "master_envelope::Message",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 55, 16, 17, 18"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 55, 16, 17, 18, 19"
     )]
     pub message: ::core::option::Option<master_envelope::Message>,
 }
@@ -754,6 +775,8 @@ pub mod master_envelope {
         MemberCommand(super::MemberCommand),
         #[prost(message, tag = "18")]
         Position(super::Position),
+        #[prost(message, tag = "19")]
+        RepeatStatus(super::RepeatStatus),
     }
 }
 impl ::prost::Name for MasterEnvelope {
@@ -1129,6 +1152,24 @@ impl ::prost::Name for AcknowledgeStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/holdfast.agent.AcknowledgeStatus".into()
+    }
+}
+/// The masters lack the last status of a task, although it was acknowledged.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepeatStatus {
+    #[prost(string, tag = "1")]
+    pub framework_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub task_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RepeatStatus {
+    const NAME: &'static str = "RepeatStatus";
+    const PACKAGE: &'static str = "holdfast.agent";
+    fn full_name() -> ::prost::alloc::string::String {
+        "holdfast.agent.RepeatStatus".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/holdfast.agent.RepeatStatus".into()
     }
 }
 /// The agent is registered under this id.

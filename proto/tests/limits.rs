@@ -9,7 +9,9 @@ use bytes::Bytes;
 use peak_alloc::PeakAlloc;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost::{Message, Name};
-use proto::holdfast::agent::{AgentEnvelope, Register, TaskReport, Total, agent_envelope};
+use proto::holdfast::agent::{
+    AgentEnvelope, CheckResults, Register, TaskReport, Total, agent_envelope,
+};
 use proto::holdfast::operator::ExecuteRequest;
 use proto::json::{self, ElementDecoder};
 use proto::limits::Limit;
@@ -213,7 +215,8 @@ fn an_agent_may_report_100_000_reservations_or_tasks() {
     let mut reserved = cpus();
     reserved["reservations"] = json!([{"type": "DYNAMIC", "role": "r"}]);
     let total = Total { applied_seq: 1, resources: vec![from_json(&reserved); 100_000] };
-    let task = TaskReport { framework_id: "f".into(), task_id: "t".into(), state: 1 };
+    let acknowledged = Some(CheckResults { healthy: Some(true), passes_check: Some(true) });
+    let task = TaskReport { framework_id: "f".into(), task_id: "t".into(), state: 1, acknowledged };
     let register = Register { tasks: vec![task; 100_000], ..Register::default() };
     for message in
         [agent_envelope::Message::Total(total), agent_envelope::Message::Register(register)]

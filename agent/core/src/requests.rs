@@ -74,6 +74,9 @@ impl Core {
                 Instruction::AcknowledgeStatus { framework_id, task_id, uuid } => {
                     self.tasks.acknowledge(&TaskName { framework_id, task_id }, uuid);
                 }
+                Instruction::RepeatStatus { framework_id, task_id } => {
+                    self.tasks.repeat_last_status(&TaskName { framework_id, task_id });
+                }
                 Instruction::ExecutorMessage { executor, data } => {
                     self.tasks.message(&executor, data);
                 }
@@ -92,6 +95,7 @@ impl Core {
             | Instruction::ShutDownFramework(_)
             | Instruction::UpdateFramework { .. }
             | Instruction::AcknowledgeStatus { .. }
+            | Instruction::RepeatStatus { .. }
             | Instruction::ExecutorMessage { .. } => None,
         });
         let cancelled = self.cancelled.iter().filter(|it| it.framework_id == *framework_id);

@@ -360,6 +360,13 @@ pub enum Instruction {
         /// The acknowledged update.
         uuid: UpdateId,
     },
+    /// Asks for a task's last status, which the masters lack although it was acknowledged.
+    RepeatStatus {
+        /// The task's framework.
+        framework_id: FrameworkId,
+        /// The task of the status.
+        task_id: TaskId,
+    },
     /// A message from a scheduler to an executor, delivered at most once.
     ExecutorMessage {
         /// The recipient.
@@ -387,6 +394,9 @@ impl fmt::Display for Instruction {
             }
             Self::AcknowledgeStatus { framework_id, task_id, uuid } => {
                 write!(f, "acknowledge {framework_id}/{task_id} #{uuid}")
+            }
+            Self::RepeatStatus { framework_id, task_id } => {
+                write!(f, "repeat the status of {framework_id}/{task_id}")
             }
             Self::ExecutorMessage { executor, data } => {
                 write!(f, "message to {executor}, {} bytes", data.as_bytes().len())

@@ -11,6 +11,7 @@ use proto::convert::InvalidWire;
 use proto::convert::agent::{master_from_wire, master_to_wire};
 use proto::holdfast::agent as wire;
 use resources::operation::Operation;
+use resources::task::status_view::CheckResults;
 use resources::task::{
     ExecutorInfo, ExecutorName, Launch, StatusReason, StatusSource, StatusUpdate, TaskInfo,
     TaskReport, TaskState, TaskStatus,
@@ -92,6 +93,7 @@ fn agent_messages() -> Vec<AgentMessage> {
         framework_id: framework_id(),
         task_id: task_id("t1"),
         state: TaskState::Running,
+        acknowledged: Some(CheckResults { healthy: Some(false), passes_check: None }),
     };
     let registration =
         Registration { tasks: vec![report], executors: vec![executor()], ..registration() };
@@ -131,6 +133,7 @@ fn instructions() -> Vec<Instruction> {
             task_id: task_id("t1"),
             uuid: UpdateId([7; 16]),
         },
+        Instruction::RepeatStatus { framework_id: framework_id(), task_id: task_id("t1") },
         Instruction::ExecutorMessage { executor: executor(), data: bytes(&[0, 255]) },
     ]
 }

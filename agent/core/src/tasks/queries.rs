@@ -38,6 +38,9 @@ impl Tasks {
             framework_id: name.framework_id.clone(),
             task_id: name.task_id.clone(),
             state: task.status.state,
+            acknowledged: task.status.queue.is_empty().then(|| {
+                task.status.last.as_ref().map(|it| it.view().check_results()).unwrap_or_default()
+            }),
         };
         self.tasks.iter().map(report).collect()
     }

@@ -139,10 +139,16 @@ impl Tasks {
     /// Queues each task's last status again if it was acknowledged. Restored masters may lack it,
     /// and a health check that keeps passing sends no further one.
     pub(crate) fn repeat_last_statuses(&mut self) {
-        let idle = self.tasks.iter().filter(|(_, task)| task.status.queue.is_empty());
-        let last = idle.filter_map(|(name, task)| Some((name.clone(), task.status.last.clone()?)));
-        for (name, status) in last.collect::<Vec<_>>() {
-            self.queue_status(&name, TaskStatus { uuid: None, ..status });
+        for name in Vec::from_iter(self.tasks.keys().cloned()) {
+            self.repeat_last_status(&name);
+        }
+    }
+
+    /// Like [`Self::repeat_last_statuses`], for one task.
+    pub(crate) fn repeat_last_status(&mut self, name: &TaskName) {
+        let idle = self.tasks.get(name).filter(|task| task.status.queue.is_empty());
+        if let Some(status) = idle.and_then(|task| task.status.last.clone()) {
+            self.queue_status(name, TaskStatus { uuid: None, ..status });
         }
     }
 

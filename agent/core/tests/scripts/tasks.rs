@@ -204,6 +204,10 @@ pub(crate) fn instruction(
             let TaskName { framework_id, task_id } = name;
             Instruction::AcknowledgeStatus { framework_id, task_id, uuid }
         }
+        "repeat" => {
+            let TaskName { framework_id, task_id } = task(name);
+            Instruction::RepeatStatus { framework_id, task_id }
+        }
         "shut-down" => Instruction::ShutDownExecutor(executor(name)),
         "gone" => Instruction::ShutDownFramework(framework(name)),
         "message" => Instruction::ExecutorMessage {

@@ -372,6 +372,10 @@ pub struct TaskReport {
     pub task_id: TaskId,
     /// The task's latest state.
     pub state: TaskState,
+    /// The results in its last status, if that is acknowledged. Only the leader needs them, so they
+    /// stay out of the log.
+    #[serde(skip)]
+    pub acknowledged: Option<status_view::CheckResults>,
 }
 
 /// Identifies an executor on an agent.

@@ -42,6 +42,21 @@ impl StatusView<'_> {
     pub fn passes_check(&self) -> Option<bool> {
         passes_check(self.wire)
     }
+
+    /// Returns the results of both kinds of checks.
+    #[must_use]
+    pub fn check_results(&self) -> CheckResults {
+        CheckResults { healthy: self.healthy, passes_check: self.passes_check() }
+    }
+}
+
+/// The results of a task's checks. Each is `None` if a status does not mention it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CheckResults {
+    /// The result of the health check.
+    pub healthy: Option<bool>,
+    /// The result of the general check.
+    pub passes_check: Option<bool>,
 }
 
 fn passes_check(status: &[u8]) -> Option<bool> {

@@ -201,6 +201,7 @@ pub fn master_from_wire(
         | FromMaster::ShutDownFramework(_)
         | FromMaster::UpdateFramework(_)
         | FromMaster::AcknowledgeStatus(_)
+        | FromMaster::RepeatStatus(_)
         | FromMaster::ExecutorMessage(_)) => {
             MasterMessage::Instruct(tasks::instruction_from_wire(message)?)
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use agent_protocol::message::{ExecutorExit, Instruction, MemberCommand, StopNotice, StopReason};
 use resources::format::wire::Format;
 use resources::operation::Operation;
+use resources::task::status_view::CheckResults;
 use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo, TaskReport};
 use resources::types::id::{ExecutorId, FrameworkId, TaskId};
 use resources::types::raw_message::RawMessage;
@@ -111,6 +112,9 @@ impl From<&TaskReport> for wire::TaskReport {
             framework_id: report.framework_id.to_string(),
             task_id: report.task_id.to_string(),
             state: report.state.number(),
+            acknowledged: report.acknowledged.map(|CheckResults { healthy, passes_check }| {
+                wire::CheckResults { healthy, passes_check }
+            }),
         }
     }
 }
@@ -123,6 +127,12 @@ impl TryFrom<wire::TaskReport> for TaskReport {
             framework_id: id("framework_id", FrameworkId::parse(report.framework_id))?,
             task_id: id("task_id", TaskId::parse(report.task_id))?,
             state: status::state_from_wire("state", report.state)?,
+            acknowledged: report.acknowledged.map(
+                |wire::CheckResults { healthy, passes_check }| CheckResults {
+                    healthy,
+                    passes_check,
+                },
+            ),
         })
     }
 }
@@ -230,6 +240,10 @@ pub(super) fn instruction_to_wire(instruction: &Instruction) -> FromMaster {
                 uuid: uuid.0.to_vec().into(),
             })
         }
+        Instruction::RepeatStatus { framework_id, task_id } => {
+            let (framework_id, task_id) = (framework_id.to_string(), task_id.to_string());
+            FromMaster::RepeatStatus(wire::RepeatStatus { framework_id, task_id })
+        }
         Instruction::ExecutorMessage { executor, data } => {
             FromMaster::ExecutorMessage(message_to_wire(executor, data))
         }
@@ -269,6 +283,10 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
             framework_id: framework(ack.framework_id)?,
             task_id: task(ack.task_id)?,
             uuid: status::uuid_from_wire(&ack.uuid)?,
+        },
+        FromMaster::RepeatStatus(it) => Instruction::RepeatStatus {
+            framework_id: framework(it.framework_id)?,
+            task_id: task(it.task_id)?,
         },
         FromMaster::ExecutorMessage(message) => {
             let (executor, data) = message_from_wire(message)?;

@@ -1,11 +1,14 @@
 //! Tests the statuses that masters generate: they are complete, and none reports an end too early.
 //! Framework `c-0000` is partition-aware, and `c-0001` is not.
 
+use agent_protocol::message::AgentMessage;
+use master_leader::leader::types::event::{Event, SessionId};
 use master_leader::state::command::{CommandKind, Notice, level};
 use master_leader::state::{Effect, codec};
+use resources::task::status_view::CheckResults;
 use resources::task::{TaskState, TaskStatus};
 
-use super::Runner;
+use super::{Line, Runner, registration};
 use crate::lines::command;
 
 const FRAMEWORKS: [&str; 2] = ["new timeout=60 caps=PARTITION_AWARE", "old timeout=60"];
@@ -231,6 +234,35 @@ fn restored_masters_report_no_end_of_a_task_that_they_do_not_know() {
     assert_eq!(runner.told("status c-S0 c-0001 t2 TASK_FINISHED uuid=2"), "t2 TASK_FINISHED");
     assert_eq!(runner.reconciled(0, "t2@c-S0"), "TASK_GONE");
     assert_eq!(runner.reconciled(1, "t2@c-S0 t2"), "TASK_LOST, TASK_LOST");
+}
+
+#[test]
+fn a_leader_asks_for_an_acknowledged_status_only_if_it_lacks_it() {
+    let running = "confirm c-S0 1\nstatus c-S0 c-0000 t1 TASK_RUNNING uuid=1";
+    let unchecked = CheckResults::default();
+    let cases = [
+        (running, Some(unchecked), false),
+        (running, Some(CheckResults { healthy: Some(true), ..unchecked }), true),
+        (running, Some(CheckResults { passes_check: Some(true), ..unchecked }), true),
+        ("confirm c-S0 1", Some(unchecked), true),
+        // The status is still queued, or the agent is of an earlier release.
+        ("confirm c-S0 1", None, false),
+    ];
+    for (recorded, acknowledged, asks) in cases {
+        let mut runner = launched();
+        runner.told(recorded);
+        let mut runner = runner.successor(0);
+        runner.line("open s1");
+        let text = format!("{REGISTER} applied=1 tasks=c-0000/t1:TASK_RUNNING");
+        let mut registration = Box::new(registration("w1", &Line::new(&text)));
+        registration.tasks[0].acknowledged = acknowledged;
+        let message = AgentMessage::Register(registration);
+        let event = Event::AgentMessage { session_id: SessionId(1), message };
+        let actions = runner.core.step(&runner.state, event, runner.now);
+        let sent = Vec::from_iter(actions.iter().map(ToString::to_string)).join("\n");
+        assert!(sent.contains("Welcome"), "{sent}");
+        assert_eq!(sent.contains("repeat the status of c-0000/t1"), asks, "{recorded}: {sent}");
+    }
 }
 
 #[test]

@@ -117,6 +117,7 @@ impl World {
             framework_id: it.framework_id,
             task_id: it.task_id,
             state: TaskState::Running,
+            acknowledged: None,
         });
         let mut registration = Registration {
             agent_id: Some(agent(number)),

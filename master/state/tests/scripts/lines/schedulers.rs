@@ -257,6 +257,7 @@ pub(crate) fn task_reports(text: &str) -> Vec<TaskReport> {
             framework_id: framework_id(framework),
             task_id: task_id(task),
             state: state(reported),
+            acknowledged: None,
         }
     });
     parts.collect()

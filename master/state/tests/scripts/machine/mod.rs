@@ -174,6 +174,7 @@ impl System {
                     TaskStage::Live => TaskState::Running,
                     TaskStage::Ended | TaskStage::Forgotten => TaskState::Finished,
                 },
+                acknowledged: None,
             })
             .collect();
         registration.applied_seq = Seq(model.executed() as u64);

@@ -51,6 +51,7 @@ impl Sessions {
         };
         let later = registration.fence.as_ref().filter(is_later).map(|fence| fence.term);
         session.position = Position::new(term, later, &registration);
+        session.deferred.extend(lost_statuses(state, &registration));
         if state.is_restored() {
             // The agent may be ahead of the restored log, so the new incarnation must be applied
             // first.
@@ -267,6 +268,24 @@ fn prepare_import(state: &State, registration: &mut Registration) -> Result<(), 
         imported.clear();
     }
     Ok(())
+}
+
+/// Asks for the acknowledged statuses that the state lacks, as after a rollback of the masters. A
+/// task whose checks keep passing sends no further one, so it would seem to be starting forever.
+fn lost_statuses(state: &State, registration: &Registration) -> Vec<Instruction> {
+    let lost = registration.tasks.iter().filter_map(|report| {
+        let results = report.acknowledged?;
+        let task = state.task(&report.framework_id, &report.task_id).filter(|it| !it.is_ended())?;
+        // The registration itself gives an unreachable task its state back.
+        let is_known = (task.state == report.state || task.is_unreachable())
+            && task.status().map(|it| it.check_results()).unwrap_or_default() == results;
+        let (framework_id, task_id) = (&report.framework_id, &report.task_id);
+        (!is_known).then(|| Instruction::RepeatStatus {
+            framework_id: framework_id.clone(),
+            task_id: task_id.clone(),
+        })
+    });
+    lost.collect()
 }
 
 /// Returns the kills of tasks whose launch is among the orders. The usual kill follows the launch,
