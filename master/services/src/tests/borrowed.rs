@@ -140,6 +140,15 @@ fn an_operator_can_keep_the_borrowed_volume_after_a_restore() {
     world.settle();
     assert_eq!(world.state.locate_instance("db-0").unwrap().1, agent(0));
     assert_eq!([used(&world), world.reserved(0)], ["c-S0/db-0-data", RUNNING]);
+
+    // Nor does it while the borrowed volume is missing, for which the instance waits.
+    world.safeguard(0, SafeguardAction::Unprotect);
+    run(&mut world, ServiceAction::Suspend { instance: None, is_forced: false });
+    world.safeguard(0, SafeguardAction::Trash { grace: Duration::from_secs(3_600) });
+    run(&mut world, ServiceAction::Resume { instance: None, is_forced: false });
+    assert_eq!(world.state.locate_instance("db-0").unwrap().1, agent(0));
+    assert!(world.reason(0).contains("is missing or in the trash"), "{}", world.reason(0));
+    assert_eq!(used(&world), "");
 }
 
 #[test]

@@ -107,16 +107,25 @@ impl Service {
     ) -> Vec<(&'a Site, &'a str)> {
         let sites = holdings.sites(*index).iter();
         let sites = sites.filter(|it| it.role == *role && self.abandonment(it).is_none());
-        let volumes =
-            sites.flat_map(|site| self.volumes(state, site).into_iter().map(move |it| (site, it)));
-        // A site lists all volumes of a gone agent, but one that was in the trash ends no loan.
-        let was_trashed = |site: &Site, volume: &Resource| {
-            let gone = state.gone_agent(&site.agent_id);
-            state.level >= level::BORROWED_COPIES
-                && gone.is_some_and(|gone| gone.kept_volumes().all(|it| it != volume))
-        };
-        let kept = volumes.filter(|(site, (_, volume))| !was_trashed(site, volume));
-        kept.map(|(site, (name, _))| (site, name)).collect()
+        sites
+            .flat_map(|site| self.volumes(state, site).into_iter().map(move |it| (site, it.0)))
+            .collect()
+    }
+
+    /// Returns whether a copy in a gone agent's trash would stand in for a borrowed volume. A site
+    /// lists such copies, which keeps other instances from starting empty. An instance waits for a
+    /// borrowed volume anyway, and must not take the copy for its own volume or for its home.
+    pub(super) fn is_stand_in(
+        &self,
+        state: &State,
+        site: &Site,
+        (name, volume): (&str, &Resource),
+    ) -> bool {
+        state.level >= level::BORROWED_COPIES
+            && state.gone_agent(&site.agent_id).is_some_and(|gone| {
+                self.borrows(&(site.index, site.role.clone(), name.to_owned()))
+                    && gone.kept_volumes().all(|it| it != volume)
+            })
     }
 
     pub(super) fn has_volume(&self, state: &State, holdings: &Holdings, slot: &Slot) -> bool {

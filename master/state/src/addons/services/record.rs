@@ -269,7 +269,9 @@ impl Service {
         let is_kept = |(_, volume): &(&str, &Resource)| {
             Discarded::of(site, volume).is_none_or(|it| !self.discarded.contains(&it))
         };
-        site.volumes(state).filter(is_kept).collect()
+        site.volumes(state)
+            .filter(|it| is_kept(it) && !self.is_stand_in(state, site, *it))
+            .collect()
     }
 
     /// Returns where an instance belongs: with its volumes, or else with its other reservations.
