@@ -112,10 +112,10 @@ impl Service {
             .collect()
     }
 
-    /// Returns whether a copy in a gone agent's trash would stand in for a borrowed volume. A site
-    /// lists such copies, which keeps other instances from starting empty. An instance waits for a
-    /// borrowed volume anyway, and must not take the copy for its own volume or for its home.
-    pub(super) fn is_stand_in(
+    /// Returns whether a copy is in a gone agent's trash, and the instance borrows a volume of that
+    /// name. A site lists such copies, so that other instances do not start empty. This instance
+    /// waits for its borrowed volume anyway, so the copy must not count as its volume or its home.
+    pub(super) fn is_trashed_copy_of_loan(
         &self,
         state: &State,
         site: &Site,

@@ -270,7 +270,7 @@ impl Service {
             Discarded::of(site, volume).is_none_or(|it| !self.discarded.contains(&it))
         };
         site.volumes(state)
-            .filter(|it| is_kept(it) && !self.is_stand_in(state, site, *it))
+            .filter(|it| is_kept(it) && !self.is_trashed_copy_of_loan(state, site, *it))
             .collect()
     }
 
