@@ -18,6 +18,7 @@ use schema::{
 };
 
 use crate::manual::{bring_back, mount_disk};
+use crate::steps::reconcile;
 
 /// Builds the report. During a restore it visits every volume.
 pub fn report(view: &View) -> RestoreStatus {
@@ -150,9 +151,10 @@ fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
 
 fn steps(view: &View, volumes: &[VolumeCopies]) -> Steps {
     let state = &*view.state;
-    let held = state.agents().filter(|it| it.restore_stage() != Stage::Current);
-    let (reported, silent): (Vec<&Agent>, _) =
-        held.partition(|it| it.status.difference().is_some());
+    let (current, held): (Vec<&Agent>, _) =
+        state.agents().partition(|it| it.restore_stage() == Stage::Current);
+    let differs = |it: &&Agent| it.status.difference().is_some();
+    let (reported, silent): (Vec<_>, _) = held.into_iter().partition(differs);
     let mut steps: Vec<Step> = silent.iter().map(|it| bring_back(state, &it.id)).collect();
     for agent in reported {
         let action = Action::Reconcile { agent: agent.id.to_string(), accept: true };
@@ -160,6 +162,8 @@ fn steps(view: &View, volumes: &[VolumeCopies]) -> Steps {
         let is_behind = matches!(agent.status, AgentStatus::Regressed(_));
         steps.push(action.step("adopt the agent's state").giving_up_data(is_behind));
     }
+    // An agent can differ again after it has caught up, and then none of its copies can be chosen.
+    steps.extend(current.into_iter().filter(differs).flat_map(|it| reconcile::steps(state, it)));
     for volume in volumes {
         let is_choice = |it: &Step| matches!(it.action, Action::KeepCopy { .. });
         let count = volume.steps.iter().position(is_choice).map_or(usize::MAX, |at| at + 1);

@@ -19,7 +19,7 @@ pub enum ChoiceError {
     Repeated(String),
 }
 
-/// Returns the ways to reconcile an agent, outside a restore of the masters.
+/// Returns the ways to reconcile an agent whose difference is not due to a restore of the masters.
 pub(crate) fn steps(state: &State, agent: &Agent) -> Vec<Step> {
     let Some(found) = agent.status.difference() else {
         return vec![Action::Wait.step(format!("wait until {} reports its resources", agent.id))];
