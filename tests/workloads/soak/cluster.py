@@ -117,6 +117,8 @@ class Cluster(Machines):
         self.new_disks, self.earlier_disks = set(), set()
         # The agents whose work directory went back to an image in this round.
         self.reverted = set()
+        # Whether all masters did so.
+        self.are_masters_reverted = False
         self.hung, self.hidden = set(), []
         self.is_restored = self.is_restored_since_keys = self.has_left_files = False
         self.backups, self.backup_numbers, self.issued = [], itertools.count(), 0
@@ -439,6 +441,7 @@ class Cluster(Machines):
         self.earlier_disks |= self.new_disks
         self.new_disks.clear()
         self.reverted.clear()
+        self.are_masters_reverted = False
         self.has_left_release = self.can_upgrade
         self.timers.known, self.lacks_plain = list(self.masters), False
         if self.hidden:

@@ -50,6 +50,15 @@ def bring_back(cluster, host, authorities):
     return [adopt, join_again]
 
 
+def require_confirmed_rollback(cluster):
+    """As the manual says, a machine that has missed a recovery stays off until then."""
+    if cluster.are_masters_reverted:
+        running = [it for it in ask("agent list") if it["hostname"] not in cluster.off]
+        require(all(hosts.absence(it) != "brief" for it in running), "an agent may be ahead")
+        restores = [it for it in advice.findings() if it["kind"] == "restore_unfinished"]
+        require(not any("back in time" in it["what"] for it in restores), "an agent is ahead")
+
+
 @kind
 def drain_agent(step):
     host = step.home()
@@ -162,7 +171,7 @@ def recover_instance(step):
     cluster, name = step.cluster, step.instance
     host = step.lock_agent(step.home(name))
     cluster.power_off(host)
-    step.later(partial(cluster.power_on, host))
+    step.later(partial(require_confirmed_rollback, cluster), partial(cluster.power_on, host))
     # An operator's own command needs no timeout, unlike the advice.
     is_advised = step.number % 2
     until(partial(cluster.require_absence, host, is_lost=is_advised), TIMEOUT)
@@ -205,7 +214,8 @@ def write_off_and_repair(step):
         missing = {it for it in OWNERS if it not in usable and not it[-1].isdigit()}
         require(not missing, f"{missing} are not restored")
 
-    step.later(require_replaced, *bring_back(cluster, host, authorities))
+    may_return = partial(require_confirmed_rollback, cluster)
+    step.later(require_replaced, may_return, *bring_back(cluster, host, authorities))
 
 
 @kind

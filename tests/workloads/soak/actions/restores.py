@@ -150,6 +150,7 @@ def revert_masters(step):
         for host in images:
             cluster.power_off(host)
         cluster.go_back(last_call, issued)
+        cluster.are_masters_reverted = True
         for host, image in images.items():
             cluster.replace_disk(host, MASTER_DIR, image)
             cluster.power_on(host)
