@@ -14,7 +14,7 @@ use crate::support::scheduler::{Framework, launch, unreserved};
 use crate::support::wait;
 
 /// A shell command that waits until the test creates `go` in the directory `$1`.
-const AWAIT_GO: &str = "until [ -e $1/go ]; do sleep 0.02; done";
+pub(crate) const AWAIT_GO: &str = "until [ -e $1/go ]; do sleep 0.02; done";
 
 /// Builds a command for this cluster from words, and an optional shell script after `--`.
 pub(crate) fn cli(dev: &DevCluster, words: &str, script: Option<&str>) -> Command {

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chaos::cluster::Member;
 use serde_json::{Value, json};
 
+use crate::cli::tasks::{AWAIT_GO, Background, cli};
 use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, free_port, holdfast, reserved, stderr_of, volume,
     without_holdfast_env,
@@ -149,6 +150,19 @@ async fn agents_ahead_of_a_backup_keep_their_data() {
     assert_eq!(ids.iter().filter(|id| **id == "old").count(), 1, "{volumes}");
     assert_eq!(ids.iter().filter(|id| **id == "new").count(), 1, "{volumes}");
     make_volume(&dev, "later").await;
+}
+
+/// The restored masters do not know the task, and answer no reconciliation until its agent is back.
+#[tokio::test]
+async fn run_ends_although_its_task_ended_during_a_restore() {
+    let mut dev = DevCluster::start(3, 1);
+    let file = save_backup(&dev);
+    let mut run = Background::start(cli(&dev, "run", Some(&format!("echo up; {AWAIT_GO}"))));
+    assert_eq!(run.line(), "up");
+    dev.cluster.stop_members(&[0, 1, 2].map(Member::Master)).await.unwrap();
+    fs::write(dev.dir().join("go"), "").unwrap();
+    restore(&mut dev, &file).await;
+    assert!(run.exit_code().is_some());
 }
 
 /// A backup under load contains every call acknowledged before it began and none sent after it

@@ -34,6 +34,8 @@ use crate::signals::Interrupts;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between explanations of a pending task. Only a changed one is printed.
 const EXPLAIN_INTERVAL: Duration = Duration::from_secs(2);
+/// Time after which an unanswered reconciliation is repeated.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for which a declined offer is not repeated.
 const REFUSE_SECONDS: f64 = 1.0;
 /// Time to wait for a leader at the start and at the end.
@@ -202,6 +204,7 @@ pub(crate) async fn run(
         needs,
         task: flags.task_info(),
         launched: None,
+        reconcile_at: None,
         shortage: None,
         explanation: String::new(),
         printers: None,
@@ -238,6 +241,8 @@ struct Framework<'a> {
     task: TaskInfo,
     /// The task's id and agent, once it is launched.
     launched: Option<calls::Task>,
+    /// When to ask for the task's status again, while the masters have not answered.
+    reconcile_at: Option<Instant>,
     /// The resources that the latest offer lacked.
     shortage: Option<String>,
     /// The latest reason printed for the pending task.
@@ -272,6 +277,8 @@ impl Framework<'_> {
                     self.stop(Failure::Exit(exit::INTERRUPTED)).await?;
                 }
                 Some(Err(failure)) = next_printed(&mut self.printers) => self.stop(failure).await?,
+                () = sleep_until(self.reconcile_at.unwrap_or(wake_at)),
+                    if self.reconcile_at.is_some() => self.reconcile().await?,
                 () = sleep_until(wake_at), if self.launched.is_none() => {
                     let reason = self.explain().await?;
                     if give_up_at.is_some_and(|at| at <= Instant::now()) {
@@ -322,8 +329,14 @@ impl Framework<'_> {
         let Some(task) = self.launched.clone() else {
             return self.call(calls::plain(Type::Revive)).await;
         };
-        self.call(calls::reconcile(vec![task.clone()])).await?;
+        self.reconcile().await?;
         if self.stopped_with.is_some() { self.call(calls::kill(task)).await } else { Ok(()) }
+    }
+
+    /// Asks for the task's status. Restored masters do not answer until its agent has reported.
+    async fn reconcile(&mut self) -> Result<(), Failure> {
+        self.reconcile_at = Some(Instant::now() + RECONCILE_INTERVAL);
+        self.call(calls::reconcile(Vec::from_iter(self.launched.clone()))).await
     }
 
     /// Kills the task, so that the command ends with `failure`.
@@ -356,6 +369,7 @@ impl Framework<'_> {
         if self.launched.as_ref().is_none_or(|task| task.task_id != status.task_id) {
             return Ok(None);
         }
+        self.reconcile_at = None;
         if status.reason() == v1::task_status::Reason::InvalidOffers && self.stopped_with.is_none()
         {
             // The offer was rescinded before the launch arrived.
