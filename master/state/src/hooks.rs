@@ -65,6 +65,11 @@ impl State {
         if is_target { Err(Code::TargetGone) } else { Ok(()) }
     }
 
+    /// Returns an agent's volumes of which restored masters cannot tell the current copy.
+    pub(crate) fn names_in_doubt(&self, id: &AgentId) -> BTreeSet<VolumeName> {
+        self.plain_copies_in_doubt(id)
+    }
+
     /// `agent` is not stored yet. Other agents have since created the `outdated` volumes.
     pub(crate) fn on_agent_adopted(
         &mut self,

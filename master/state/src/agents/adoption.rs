@@ -53,7 +53,11 @@ pub(crate) enum Retained {
 
 impl State {
     /// Returns what to keep of an agent that is being marked gone.
-    pub(super) fn retain_for_adoption(&self, agent: &Agent) -> Vec<Retained> {
+    pub(super) fn retain_for_adoption(
+        &self,
+        agent: &Agent,
+        in_doubt: &BTreeSet<VolumeName>,
+    ) -> Vec<Retained> {
         if self.level < level::ADOPTION {
             return Vec::new();
         }
@@ -78,7 +82,9 @@ impl State {
         }
         all.extend(own.imports.iter().map(|(name, seq)| Retained::Import(name.clone(), *seq)));
         all.extend(own.locks.iter().map(|(id, it)| Retained::Lock(*id, it.clone())));
-        all.extend(self.names_used_elsewhere(agent).into_iter().map(Retained::SharedName));
+        // The other copy of a volume in doubt is no unrelated volume, and becomes its successor.
+        let shared = &self.names_used_elsewhere(agent) - in_doubt;
+        all.extend(shared.into_iter().map(Retained::SharedName));
         all
     }
 
@@ -140,6 +146,8 @@ impl State {
         if self.has_volume_records() {
             agent.tag_volumes();
         }
+        // These return beside another volume of their id, so they go to the trash but are not lost.
+        let mut found = BTreeSet::new();
         for (volume, name) in
             agent.total.clone().volumes().filter_map(|it| Some((it, volume_name(it)?)))
         {
@@ -148,6 +156,8 @@ impl State {
             }
             if outdated.contains(&name) && self.has_continued_elsewhere(&agent, volume) {
                 agent.note_replaced(&name, gone.at);
+            } else if outdated.contains(&name) && !Self::is_instance_volume(volume) {
+                found.extend(agent.uid(&name));
             }
         }
         self.on_agent_adopted(now, &gone, &mut agent, &outdated);
@@ -156,7 +166,9 @@ impl State {
         self.agents.by_id.insert(agent_id.clone(), Arc::new(agent));
         self.begin_silence(now, agent_id, now.clock);
         let change = Effect::Change(Change::AgentUpdated(agent_id.clone()));
-        Ok((Response::Done, vec![change, Effect::CapacityChanged(agent_id.clone())]))
+        let mut effects = vec![change, Effect::CapacityChanged(agent_id.clone())];
+        effects.extend(self.confirm_losses(|it| found.contains(&it.uid)));
+        Ok((Response::Done, effects))
     }
 
     /// Undoes a revocation, unless the token's host or principal has joined again since.

@@ -65,9 +65,10 @@ impl State {
         effects.extend(self.record_settled(settled));
         let older = self.older_copies(agent_id, &Vec::from_iter(agent.total.volumes()));
         self.extend_trash(now, older);
+        let in_doubt = self.names_in_doubt(agent_id);
         self.agents.by_id.remove(agent_id);
         self.agents.by_checkpoint.remove(&agent.checkpoint_id);
-        let retained = self.retain_for_adoption(&agent);
+        let retained = self.retain_for_adoption(&agent, &in_doubt);
         self.revoke_tokens_of(&agent);
         let resources = agent.total.checkpointed();
         for resource in resources.iter() {

@@ -182,3 +182,5 @@ pub const DRAINS_IN_SYNC: u32 = VOLUME_RECORDS;
 pub const SUPERSEDED_RANK: u32 = VOLUME_RECORDS;
 /// The source of a move stamps its copy, which restored masters then do not take for current.
 pub const MOVED_AWAY: u32 = VOLUME_RECORDS;
+/// A copy that was in doubt when its agent was marked gone returns to the trash after an adoption.
+pub const GONE_IN_DOUBT: u32 = VOLUME_RECORDS;

@@ -234,6 +234,17 @@ impl State {
         self.copies().filter_map(|copies| self.conflict(copies)).collect()
     }
 
+    /// Returns an agent's copies that are in doubt, except those that instances have made. An
+    /// instance starts on neither of two such copies, also after the restore.
+    pub(crate) fn plain_copies_in_doubt(&self, id: &AgentId) -> BTreeSet<VolumeName> {
+        if self.level < level::GONE_IN_DOUBT {
+            return BTreeSet::new();
+        }
+        let copies = self.restore_conflicts().into_iter().flat_map(|it| it.copies);
+        let own = copies.filter(|it| it.agent_id == *id && owner(&it.volume).is_none());
+        own.map(|it| it.name).collect()
+    }
+
     /// Returns the copies of each volume that the stamps have decided, the current one first.
     #[must_use]
     pub fn settled_copies(&self) -> Vec<Vec<ReportedCopy>> {
