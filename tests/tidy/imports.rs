@@ -10,7 +10,10 @@ use super::{Source, assert_none, root, sources};
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
 const LAYERS: [(&str, &str); 18] = [
-    ("master/advice/src", "schedulers facts visibility manual faults restore steps healing report"),
+    (
+        "master/advice/src",
+        "schedulers facts visibility manual faults reconcile restore steps healing report",
+    ),
     ("master/leader/src", "hooks jobs allocator leader addon_views"),
     ("master/leader/src/leader", "constraints types core"),
     (

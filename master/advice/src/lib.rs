@@ -13,6 +13,7 @@
 //! - `visibility.rs`: what a caller may view
 //! - `manual.rs`: the steps that need no trial
 //! - `faults/`: finds the faults that only the leader can see
+//! - `reconcile.rs`: the steps for agents whose disk differs from the log
 //! - `restore.rs`: the report of a restore of the masters
 //! - `steps/`: the [`Adviser`], which chooses the steps against a fault
 //! - `healing/`: the steps that need no operator
@@ -29,6 +30,7 @@ mod facts;
 pub mod faults;
 pub mod healing;
 mod manual;
+pub mod reconcile;
 pub mod report;
 pub mod restore;
 pub mod schedulers;

@@ -18,7 +18,7 @@ use schema::{
 };
 
 use crate::manual::{bring_back, mount_disk};
-use crate::steps::reconcile;
+use crate::reconcile;
 
 /// Builds the report. During a restore it visits every volume.
 pub fn report(view: &View) -> RestoreStatus {

@@ -8,10 +8,10 @@ use master_leader::state::jobs::Phase;
 use master_services::reason::Reason;
 use schema::{Action, FailedDisk, Remedy, RemedyTopic, Step};
 
-use super::reconcile;
 use super::{Adviser, Affected, REMEDIES_MAX};
 use crate::faults::{obstacles, returns};
 use crate::manual::{follow_restore, remount_disk, repair_disk};
+use crate::reconcile;
 
 /// An agent dates its backups and logs. A delayed heartbeat must not count as a skew.
 const CLOCK_SKEW_MS_MAX: u64 = 30_000;

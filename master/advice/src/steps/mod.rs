@@ -14,7 +14,6 @@
 //! - `service.rs`: the steps against each reason of an instance
 //! - `rescue.rs`: the ways to start an instance without its volumes
 //! - `absences.rs`: agents that do not serve
-//! - `reconcile.rs`: agents whose disk differs from the log
 //! - `copies.rs`: lost, superseded, duplicate and doubtful copies of volumes
 //! - `trash.rs`: old copies that the trash keeps because the current one cannot be used
 //! - `second_copies.rs`: two copies that may both have been written to
@@ -34,7 +33,6 @@ pub(crate) mod jobs;
 pub(crate) mod losses;
 mod moves;
 mod old_copies;
-pub mod reconcile;
 mod rescue;
 mod second_copies;
 mod service;

@@ -12,7 +12,7 @@ use resources::resource::Resource;
 use resources::types::id::AgentId;
 use schema::{CheckFailure, DifferingObject, Discrepancy, ReconcileRequest, ReconcileResponse};
 
-use crate::advice::steps::reconcile::{choices, keep_recreates};
+use crate::advice::reconcile::{choices, keep_recreates};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::render::typed;
