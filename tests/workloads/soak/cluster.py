@@ -117,7 +117,7 @@ class Cluster(Machines):
         self.new_disks, self.earlier_disks = set(), set()
         # The agents whose work directory went back to an image in this round.
         self.reverted = set()
-        # Whether all masters did so.
+        # Whether all masters went back to images of their disks in this round.
         self.are_masters_reverted = False
         self.hung, self.hidden = set(), []
         self.is_restored = self.is_restored_since_keys = self.has_left_files = False

@@ -82,7 +82,7 @@ impl State {
         }
         all.extend(own.imports.iter().map(|(name, seq)| Retained::Import(name.clone(), *seq)));
         all.extend(own.locks.iter().map(|(id, it)| Retained::Lock(*id, it.clone())));
-        // The other copy of a volume in doubt is no unrelated volume, and becomes its successor.
+        // If a copy is in doubt, the other agent has the same volume, not just the same name.
         let shared = &self.names_used_elsewhere(agent) - in_doubt;
         all.extend(shared.into_iter().map(Retained::SharedName));
         all
@@ -146,7 +146,7 @@ impl State {
         if self.has_volume_records() {
             agent.tag_volumes();
         }
-        // These return beside another volume of their id, so they go to the trash but are not lost.
+        // The uids of the volumes that return to the trash, and so no longer count as lost.
         let mut found = BTreeSet::new();
         for (volume, name) in
             agent.total.clone().volumes().filter_map(|it| Some((it, volume_name(it)?)))

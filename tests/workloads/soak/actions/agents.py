@@ -51,7 +51,7 @@ def bring_back(cluster, host, authorities):
 
 
 def require_confirmed_rollback(cluster):
-    """As the manual says, a machine that has missed a recovery stays off until then."""
+    """A machine that has missed a recovery stays off until an agent that is ahead is reconciled."""
     if cluster.are_masters_reverted:
         running = [it for it in ask("agent list") if it["hostname"] not in cluster.off]
         require(all(hosts.absence(it) != "brief" for it in running), "an agent may be ahead")
