@@ -1,19 +1,32 @@
 //! The steps that several kinds of findings share, and that need no trial.
 
+use master_leader::state::reservations::ownership::holds::Stage;
 use master_leader::state::{Agent, State};
 use resources::types::id::AgentId;
 use schema::{Action, Step};
 
 /// Returns the step for an absent agent.
-pub(crate) fn start_agent(id: &impl ToString) -> Step {
-    let agent = id.to_string();
-    let text = format!("bring back agent {agent}");
-    Action::StartAgent { agent }.step(text)
+pub(crate) fn start_agent(state: &State, id: &AgentId) -> Step {
+    let text = format!("{}bring back agent {id}", precondition(state, id));
+    Action::StartAgent { agent: id.to_string() }.step(text)
+}
+
+/// Returns the words that postpone an agent's return, if it is unsafe now. Masters that went back in
+/// time may have forgotten a recovery, and would start the instance on its old copy too. They hold
+/// such starts only after an operator has confirmed the rollback by a reconciliation.
+fn precondition(state: &State, id: &AgentId) -> String {
+    let is_unconfirmed = state.is_restore_unfinished() && !state.is_restore_open();
+    if !is_unconfirmed || state.agent(id).is_none_or(|it| it.restore_stage() != Stage::Current) {
+        return String::new();
+    }
+    state.agents().find(|it| it.is_unreconciled()).map_or_default(|it| {
+        format!("only after you have reconciled {}, which is ahead of the masters, ", it.id)
+    })
 }
 
 /// Returns the step that ends an agent's absence: the end of its maintenance, or else its start.
 pub(crate) fn bring_back(state: &State, id: &AgentId) -> Step {
-    let mut step = start_agent(id);
+    let mut step = start_agent(state, id);
     let Some(agent) = state.agent(id) else { return step };
     let host = &agent.info.hostname;
     let Some(down) = state.machine_down(&agent.info) else {
@@ -22,7 +35,8 @@ pub(crate) fn bring_back(state: &State, id: &AgentId) -> Step {
     };
     let parts = down.hostname().map(str::to_owned).into_iter();
     let machine = Vec::from_iter(parts.chain(down.ip().map(|it| it.to_string()))).join("@");
-    Action::StopMaintenance { machine }.step(format!("end the maintenance of {host}"))
+    let text = format!("{}end the maintenance of {host}", precondition(state, id));
+    Action::StopMaintenance { machine }.step(text)
 }
 
 /// Returns the step that takes the place of all that give up data, while an agent or its disk is

@@ -148,7 +148,9 @@ fn of_wait(adviser: &Adviser<'_>, wait: JobWait) -> Option<Remedy> {
             cancel = format!("cancel it, so that the instance starts on its volumes on {agent_id}");
             None
         }
-        WaitCause::AgentAway { agent_id } => Some(start_agent(&agent_id)),
+        WaitCause::AgentAway { agent_id } => {
+            Some(start_agent(&adviser.view.state, &AgentId::parse(&agent_id).ok()?))
+        }
         WaitCause::AgentUnreconciled { agent_id: agent } => {
             Some(Action::InspectAgent { agent }.step("see how to reconcile the agent"))
         }
