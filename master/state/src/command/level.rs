@@ -184,3 +184,5 @@ pub const SUPERSEDED_RANK: u32 = VOLUME_RECORDS;
 pub const MOVED_AWAY: u32 = VOLUME_RECORDS;
 /// A copy that was in doubt when its agent was marked gone returns to the trash after an adoption.
 pub const GONE_IN_DOUBT: u32 = VOLUME_RECORDS;
+/// After a rollback, a task on record does not make the copy on an absent agent the likely one.
+pub const OUTDATED_USES: u32 = VOLUME_RECORDS;

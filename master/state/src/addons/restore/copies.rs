@@ -178,8 +178,18 @@ fn candidates(mut copies: Vec<ReportedCopy>) -> Option<Vec<ReportedCopy>> {
 }
 
 /// Puts the likely current copy first. The order is only advice.
-fn rank(copies: &mut [ReportedCopy], level: u32) {
-    let all = copies.to_vec();
+fn rank(copies: &mut [ReportedCopy], state: &State) {
+    let (all, level) = (copies.to_vec(), state.level);
+    // Masters that went back in time await no agent, so their record of an absent one can list a
+    // task that has since been recovered on the agent that is ahead.
+    let is_ahead = |it: &ReportedCopy| {
+        it.is_changed && state.agent(&it.agent_id).is_some_and(Agent::claims_to_be_ahead)
+    };
+    let went_back = level >= level::OUTDATED_USES && all.iter().any(is_ahead);
+    let is_outdated = |it: &ReportedCopy| {
+        let is_absent = state.agent(&it.agent_id).is_some_and(|it| !it.presence.is_present());
+        went_back && is_absent && it.report.is_none()
+    };
     let is_superseded = |old: &ReportedCopy| {
         let old = (&old.checkpoint_id, old.report.as_ref());
         level >= level::SUPERSEDED_RANK
@@ -190,7 +200,8 @@ fn rank(copies: &mut [ReportedCopy], level: u32) {
     let are_comparable = usable.all(|it| it.generation().is_some());
     copies.sort_by_key(|it| {
         let started = it.generation().filter(|_| are_comparable);
-        let is_used = it.is_used || it.report.as_ref().is_some_and(|it| it.is_in_use);
+        let is_used =
+            it.is_used && !is_outdated(it) || it.report.as_ref().is_some_and(|it| it.is_in_use);
         let by_records = (it.has_instance, !it.is_given_up());
         let is_whole = (it.condition, !it.is_half_moved());
         Reverse((is_whole, !is_superseded(it), started, is_used, by_records, it.generation()))
@@ -260,7 +271,7 @@ impl State {
         let mut copies = candidates(copies)?;
         // Rejections name the first copy, so the order is part of `apply`.
         if self.level >= level::COPY_STATES {
-            rank(&mut copies, self.level);
+            rank(&mut copies, self);
         }
         let doubt = match prove(&copies) {
             Ok(current) => {
