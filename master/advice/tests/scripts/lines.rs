@@ -15,7 +15,7 @@ use master_leader::state::command::healing::HealCommand;
 use master_leader::state::command::moves::MoveSubject;
 use master_leader::state::reservations::safeguards::SafeguardAction;
 use resources::set::Resources;
-use resources::types::id::Seq;
+use resources::types::id::{Seq, Term};
 use schema::{HealRequest, HealResult, HealStep, Step, build};
 use serde_json::{Value, json};
 
@@ -50,15 +50,7 @@ impl Script {
                 }
                 world.deploy(&keys);
             }
-            "back-up" => {
-                world.start_job(JobAction::Backup(number(0))).unwrap();
-                let (_, work) = world.tick(&mut Coordinator::default()).remove(0);
-                let WorkKind::Backup(capture) = work.kind else { panic!("{work}") };
-                let (path, snapshots) = (work.repository.path, vec![snapshot(work.job)]);
-                let (instance, manifest) = (capture.instance, capture.manifest);
-                self.repositories.push(FoundRepository { path, instance, manifest, snapshots });
-                (0..4).for_each(|_| drop(world.work(succeed)));
-            }
+            "back-up" => self.repositories.push(back_up(world, number(0))),
             "subscribe" => subscribe(world),
             "create" => declare(world, number(0), words[1]),
             "protect" => world.safeguard(number(0), SafeguardAction::Protect),
@@ -91,6 +83,12 @@ impl Script {
             }
             "save-masters" => self.other = world.state.clone(),
             "restore-masters" => self.other = world.restore(self.other.clone()),
+            "revert-masters" => std::mem::swap(&mut world.state, &mut self.other),
+            "claim-to-be-ahead" => {
+                // Such an agent confirms nothing either.
+                world.register_with(&self.other, number(0), true, |it| it.ahead_of = Some(Term(1)));
+                return Vec::new();
+            }
             "finish-restore" => world.finish(rest == "force").unwrap(),
             "empty-trash" => drop(world.reclaim()),
             "scan" => {
@@ -106,6 +104,15 @@ impl Script {
         world.run_passes(12);
         output
     }
+}
+
+fn back_up(world: &mut World, index: u32) -> FoundRepository {
+    world.start_job(JobAction::Backup(index)).unwrap();
+    let (_, work) = world.tick(&mut Coordinator::default()).remove(0);
+    let WorkKind::Backup(capture) = work.kind else { panic!("{work}") };
+    (0..4).for_each(|_| drop(world.work(succeed)));
+    let (path, snapshots) = (work.repository.path, vec![snapshot(work.job)]);
+    FoundRepository { path, instance: capture.instance, manifest: capture.manifest, snapshots }
 }
 
 fn rejoin_without_disk(world: &mut World, lost: &State, number: u32) {
