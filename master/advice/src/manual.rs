@@ -11,9 +11,9 @@ pub(crate) fn start_agent(state: &State, id: &AgentId) -> Step {
     Action::StartAgent { agent: id.to_string() }.step(text)
 }
 
-/// Returns the words that postpone an agent's return, if it is unsafe now. Masters that went back in
-/// time may have forgotten a recovery, and would start the instance on its old copy too. They hold
-/// such starts only after an operator has confirmed the rollback by a reconciliation.
+/// Returns the words that postpone an agent's return, if it is unsafe now. Masters that went back
+/// in time may have forgotten a recovery, and would start the instance on its old copy too. They
+/// hold such starts only after an operator has confirmed the rollback by a reconciliation.
 fn precondition(state: &State, id: &AgentId) -> String {
     let is_unconfirmed = state.is_restore_unfinished() && !state.is_restore_open();
     if !is_unconfirmed || state.agent(id).is_none_or(|it| it.restore_stage() != Stage::Current) {
