@@ -3,7 +3,7 @@
 from functools import partial
 
 from commands import ask, log, must
-from hosts import require, shell
+from hosts import Failed, require, shell
 from installed import MASTER_DIR
 from machines import MASTER, path
 from programs import TIMERS
@@ -17,14 +17,30 @@ def require_voters(cluster, without=None):
     require(found == wanted, f"the masters are {found}, and should be {list(wanted)}")
 
 
+def trusts_a_retired_authority(cluster, host):
+    trusted = path(host, "/etc/holdfast/master/ca.pem").read_text()
+    return any(it in trusted for it in cluster.retired_authorities)
+
+
 def add_master(cluster, host, flags=""):
     """Returns the stages in which a host joins as a master."""
+
+    def join():
+        try:
+            cluster.join(host, f"--for master {flags}")
+        except Failed as error:
+            # `join` recognizes a former master by its authorities, so only a host that has missed
+            # a rotation may be taken for one of another cluster.
+            if "move the data away" in str(error) and trusts_a_retired_authority(cluster, host):
+                log(f"  the old data of {host} is moved away")
+                shell(f"mv {path(host, MASTER_DIR)}/* $(mktemp -d -p .)")
+            raise
 
     def start():
         cluster.masters += [host] * (host not in cluster.masters)
         cluster.systemctl("enable --now", host, MASTER)
 
-    return [partial(cluster.join, host, f"--for master {flags}"), start]
+    return [join, start]
 
 
 def restart_each(cluster, group):
