@@ -102,10 +102,18 @@ def retire_agent(step):
     step.require_this_release()
     step.lock("machines")
     cluster, host = step.cluster, step.agent()
-    agent = cluster.agent_ids[host]
+    agent, has_drained = cluster.agent_ids[host], False
 
     def empty():
+        nonlocal has_drained
         if agent in [it["id"] for it in ask("agent list")]:
+            # The refusal says to restore the volumes of a lost disk. `doctor` has those steps only
+            # for an agent in service, so another drain would hide them.
+            if has_drained and host in cluster.new_disks:
+                own = (it for it in ask("volume list") if it["agent_id"] == agent)
+                lost = [it["id"] for it in own if it["unavailable"] and not is_trashed(it)]
+                require(not lost, f"{host} has lost {lost}")
+            has_drained = True
             result = cluster.attempt(f"agent drain {agent} --move-all --yes --timeout 3s", timeout=5)
             # A reservation cannot move while one of its volumes is in the trash.
             for it in ask("volume list") if "volumes in the trash" in result.errors else []:
