@@ -15,7 +15,7 @@ use master_leader::state::jobs::backups::{Backup, JobKind};
 use master_leader::state::reservations::safeguards::VolumeName;
 use master_leader::state::reservations::volumes::CopyState;
 use master_leader::state::services::cycle::DataState;
-use master_leader::state::services::holdings::{Site, owner};
+use master_leader::state::services::holdings::Site;
 use master_leader::state::{Agent, State};
 use master_services::instance::Context;
 use resources::types::id::AgentId;
@@ -70,25 +70,15 @@ impl ServiceScope<'_> {
         service.definition.replicated && service.desired() > 1 && !service.unfilled.contains(&index)
     }
 
-    /// Returns whether an agent that is ahead of the masters has reported resources of an instance.
-    fn is_on_agent_ahead(&self, index: u32) -> bool {
-        let Context { state, service, .. } = *self.context;
-        let ahead = state.agents().filter(|it| it.is_unreconciled());
-        let mut foreign = ahead.filter_map(|it| it.status.difference()).flat_map(|it| it.foreign);
-        state.is_restore_unfinished()
-            && foreign.any(|it| {
-                owner(&it).is_some_and(|it| it.service == service.name() && it.index == index)
-            })
-    }
-
     /// Returns the ways to start an instance without its volumes, the smallest loss first.
     pub(super) fn rescue(&self, index: u32) -> Vec<Step> {
+        let Context { state, service, .. } = *self.context;
         // Restored masters may not know the instance's current copy yet.
-        if self.context.state.is_restore_open() || self.is_on_agent_ahead(index) {
+        if state.is_restore_open() || state.agent_ahead_with(service, index).is_some() {
             return vec![follow_restore()];
         }
         if let Some(agent) = self.awaited(index) {
-            return vec![await_agent(self.context.state, agent)];
+            return vec![await_agent(state, agent)];
         }
         if self.is_member(index) {
             return self.rescue_member(index);

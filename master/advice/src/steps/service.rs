@@ -128,7 +128,7 @@ impl ServiceScope<'_> {
                 Vec::from_iter(self.join_homes(index, [one, other]))
             }
             Reason::Spread(_) => vec![move_away()],
-            Reason::Held(_) if state.is_restore_open() => vec![follow_restore()],
+            Reason::Held(_) if state.is_restore_unfinished() => vec![follow_restore()],
             Reason::Held(StartHold::LeftCopy(_, id, volume)) => self.left_copy(index, id, volume),
             // A member that stopped earlier than the others may be unable to start without them.
             Reason::StartsAfter(_) if service.start_reason(index) == StartReason::Restart => {

@@ -1,7 +1,9 @@
 //! Restores an older state, and lets the agents of the newer one register with it.
 
+use master_leader::state::command::level;
 use master_leader::state::command::restore::RestoreCommand;
 use master_leader::state::reservations::ownership::purges::Scope;
+use resources::types::id::Term;
 
 use super::*;
 
@@ -282,4 +284,54 @@ fn volume_with_the_id_of_an_instance_is_used_or_named() {
             assert!(world.reason(0).contains("db-0-data on c-S1 lacks the labels"));
         }
     }
+}
+
+/// The masters go back to the time before `db` was applied, and its agent shows that it is ahead.
+fn reverted_before_the_service(level: u32) -> World {
+    let mut world = World::at_level(level, &["", ""]);
+    let image = world.state.clone();
+    world.deploy(&json!({"instances": 1}));
+    assert_eq!(world.runs_on(), [agent(0)]);
+    let lost = std::mem::replace(&mut world.state, image);
+    world.fails_over = true;
+    world.disconnected.insert(agent(0));
+    world.register_with(&lost, 0, false, |it| it.ahead_of = Some(Term(1)));
+    world
+}
+
+#[test]
+fn reverted_masters_do_not_place_an_instance_that_an_agent_ahead_has() {
+    let mut world = reverted_before_the_service(level::CLAIMED_INSTANCES);
+    world.deploy(&json!({"instances": 1}));
+    assert_eq!(world.reserved(1), "");
+    assert!(world.reason(0).contains("its data may be on c-S0"), "{}", world.reason(0));
+    world.reconcile(0);
+    world.finish(false).unwrap();
+    assert_eq!(world.runs_on(), [agent(0)], "{}", world.reason(0));
+    assert_eq!(world.reserved(1), "");
+}
+
+#[test]
+fn reverted_masters_place_no_instance_beside_a_truncated_difference() {
+    let mut world = reverted_before_the_service(level::CLAIMED_INSTANCES);
+    let whole = world.state.agent(&agent(0)).unwrap().status.difference().unwrap();
+    let (foreign, missing, held) = (Vec::new(), whole.missing, Some(whole.disk_state));
+    world.apply(CommandKind::RecordDivergence { agent_id: agent(0), foreign, missing, held });
+    world.deploy(&json!({"instances": 1}));
+    assert_eq!(world.reserved(1), "");
+}
+
+#[test]
+fn claim_to_be_ahead_holds_no_other_instance() {
+    let mut world = reverted_before_the_service(level::CLAIMED_INSTANCES);
+    world.deploy(&json!({"instances": 2}));
+    assert!(world.reserved(1).contains("db-1-data"), "{}", world.reserved(1));
+    assert!(!world.reserved(1).contains("db-0-data"));
+}
+
+#[test]
+fn claim_to_be_ahead_holds_no_instance_before_the_upgrade_is_finished() {
+    let mut world = reverted_before_the_service(level::CLAIMED_INSTANCES - 1);
+    world.deploy(&json!({"instances": 1}));
+    assert_eq!(world.runs_on(), [agent(1)]);
 }

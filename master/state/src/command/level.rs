@@ -186,3 +186,5 @@ pub const MOVED_AWAY: u32 = VOLUME_RECORDS;
 pub const GONE_IN_DOUBT: u32 = VOLUME_RECORDS;
 /// After a rollback, a task on record does not make the copy on an absent agent the likely one.
 pub const OUTDATED_USES: u32 = VOLUME_RECORDS;
+/// An instance is not placed while an agent that claims to be ahead may have resources of it.
+pub const CLAIMED_INSTANCES: u32 = VOLUME_RECORDS;

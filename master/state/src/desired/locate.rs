@@ -205,12 +205,8 @@ impl Planner<'_> {
             return Err(Refusal::RestoreOpen);
         }
         let subject = item.subject();
-        if let Some(agent) = self.catalog.with(Key::Unreconciled).find(|agent| {
-            agent.status.difference().is_none_or(|it| {
-                agent.is_difference_truncated(&it)
-                    || it.foreign.iter().any(|part| subjects_of(part).contains(&subject))
-            })
-        }) {
+        let may_have = |it: &&Agent| it.may_have_foreign(|it| subjects_of(it).contains(&subject));
+        if let Some(agent) = self.catalog.with(Key::Unreconciled).find(may_have) {
             return Err(Refusal::Unreconciled(agent.id.clone()));
         }
         if item.is_empty() {

@@ -3,16 +3,17 @@
 use std::fmt;
 use std::sync::Arc;
 
+use resources::resource::Resource;
 use resources::types::id::AgentId;
 
 use super::RestorePhase;
-use crate::State;
 use crate::addons::services::Service;
 use crate::addons::services::cycle::StartReason;
 use crate::addons::services::holdings::{Holdings, Part, Site, owner};
 use crate::command::{Message, level};
 use crate::frameworks::tasks::Process;
 use crate::reservations::safeguards::{VolumeName, volume_name};
+use crate::{Agent, State};
 
 /// Why an instance must neither start nor change its reservations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -171,7 +172,10 @@ impl State {
             return Some(StartHold::CopyInDoubt);
         }
         if !self.is_restore_open() {
-            return None;
+            // An unconfirmed claim must not stop an instance that has its place on another agent.
+            let is_unplaced = has_left && self.level >= level::CLAIMED_INSTANCES;
+            let agent = is_unplaced.then(|| self.agent_ahead_with(service, index))??;
+            return Some(StartHold::Unreconciled(agent.id.clone()));
         }
         if definition.volumes.is_empty() {
             let is_own = |it: &Process| match it {
@@ -189,6 +193,17 @@ impl State {
         }
         let agent = self.agents().find(|agent| agent.is_unreconciled());
         Some(agent.map_or(StartHold::UnknownAgents, |it| StartHold::Unreconciled(it.id.clone())))
+    }
+
+    /// Returns an agent that is ahead of the masters, and may have resources of an instance.
+    #[must_use]
+    pub fn agent_ahead_with(&self, service: &Service, index: u32) -> Option<&Agent> {
+        let is_own = |it: &Resource| {
+            owner(it).is_some_and(|it| it.service == service.name() && it.index == index)
+        };
+        let mut ahead =
+            self.agents().filter(|it| self.is_restore_unfinished() && it.is_unreconciled());
+        ahead.find(|it| it.may_have_foreign(is_own))
     }
 
     pub(crate) fn withholds(&self, site: &Site) -> bool {

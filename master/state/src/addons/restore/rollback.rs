@@ -1,9 +1,9 @@
 //! Opens a restore when an agent shows that the masters run on old copies of their disks.
 //!
 //! The masters cannot verify the claim. So it holds the deletions on all agents, but the other
-//! holds apply only to the agents that are ahead. No new incarnation starts, because that would end
-//! all jobs and tokens. An operator who reconciles such an agent confirms the claim, and the
-//! restore then goes on like one from a backup.
+//! holds apply only to the agents that are ahead, and to the unplaced instances that they may have.
+//! No new incarnation starts, because that would end all jobs and tokens. An operator who
+//! reconciles such an agent confirms the claim, and the restore then goes on as after a backup.
 //!
 //! A new leader holds its deletions until all present agents have registered or timed out, so the
 //! evidence arrives first. A lost change that concerned no agent's resources, such as a quota,

@@ -148,6 +148,14 @@ impl Agent {
         resolved.digest() != difference.disk_state.digest
     }
 
+    /// Returns whether a differing agent may have such a resource that the log lacks. Without its
+    /// whole difference, it may have any.
+    pub(crate) fn may_have_foreign(&self, is_wanted: impl Fn(&Resource) -> bool) -> bool {
+        self.status.difference().is_none_or(|difference| {
+            self.is_difference_truncated(&difference) || difference.foreign.iter().any(is_wanted)
+        })
+    }
+
     /// Returns the sequence number to continue from and the accepted digest, while the agent may
     /// not yet know of a reconciliation.
     #[must_use]
