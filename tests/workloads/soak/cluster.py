@@ -314,11 +314,18 @@ class Cluster(Machines):
         """Has a command that restores the wanted state made up for, if it did not succeed."""
         self.may_differ |= not result
 
+    def require_reports_after_rollback(self):
+        """Reverted masters know what they have lost only from the agents that have connected."""
+        if self.are_masters_reverted:
+            running = [it for it in ask("agent list") if it["hostname"] not in self.off]
+            require(all(hosts.absence(it) != "brief" for it in running), "an agent may be ahead")
+
     def reapply(self):
         """Repeats what a restore or an unknown outcome may have left undone."""
         if not self.may_differ:
             return
         ask("volume list")
+        self.require_reports_after_rollback()
         self.may_differ, self.protection_may_differ = False, True
         self.insist(self.set_token(self.token))
         for service in self.services:

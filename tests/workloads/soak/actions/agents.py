@@ -52,9 +52,8 @@ def bring_back(cluster, host, authorities):
 
 def require_confirmed_rollback(cluster):
     """A machine that has missed a recovery stays off until an agent that is ahead is reconciled."""
+    cluster.require_reports_after_rollback()
     if cluster.are_masters_reverted:
-        running = [it for it in ask("agent list") if it["hostname"] not in cluster.off]
-        require(all(hosts.absence(it) != "brief" for it in running), "an agent may be ahead")
         restores = [it for it in advice.findings() if it["kind"] == "restore_unfinished"]
         require(not any("back in time" in it["what"] for it in restores), "an agent is ahead")
 
