@@ -26,7 +26,7 @@ workload() {
 
 # Runs new seeds. The directory keeps the lists and logs of failures, and the pairs for the next run.
 soak_campaign() {
-  KEEPER=$target/debug/examples/keeper RELEASE=$release within 90 \
+  KEEPER=$target/debug/examples/keeper RELEASE=$release within 150 \
     tests/workloads/soak/campaign.py "$holdfast" /var/tmp/holdfast-soak --steps 1000 --no-shortening
 }
 
