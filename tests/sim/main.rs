@@ -4,7 +4,7 @@
 //!
 //! `SIM_SEEDS=1000 cargo test --profile sim --test sim -- --exact storms --nocapture` runs 1,000
 //! seeds. `SIM_JOBS=2` runs two at a time, and `SIM_FIRST=5000` sets the first seed. A failing seed
-//! prints the command that replays it; add that seed to `corpus.txt`. `SIM_SERVICES=1` adds
+//! prints the command that replays it; add that seed to a file in `corpus/`. `SIM_SERVICES=1` adds
 //! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too. Seeds from
 //! 500,000 on run the liveness mode, in which the faults of a minority of the masters last. From
 //! 1,000,000 on they run the scenario of routine operations, with backups from 2,000,000 on,
@@ -95,16 +95,26 @@ fn storms() {
     seeds::assert_passed(&result);
 }
 
-/// Checks that every seed that once failed still passes, and that each kind of routine operation
-/// takes effect.
+/// Runs the seeds that a file in `corpus/` lists.
+fn run_corpus(file: &str) -> Vec<seeds::SeedRun> {
+    let lines = file.lines().filter(|line| !line.starts_with('#'));
+    seeds::run(lines.map(|line| line.split_whitespace().next().unwrap().parse().unwrap()), 2)
+}
+
+/// Checks that every seed that once endangered data still passes, and that each kind of routine
+/// operation takes effect.
 #[test]
 #[ignore = "system: a long run that loads the machine"]
-fn corpus() {
-    let lines = include_str!("corpus.txt").lines().filter(|line| !line.starts_with('#'));
-    let seeds = lines.map(|line| line.split_whitespace().next().unwrap().parse().unwrap());
-    let runs = seeds::run(seeds, 2);
+fn corpus_of_data_faults() {
+    let runs = run_corpus(include_str!("corpus/data.txt"));
     seeds::assert_passed(&runs);
     seeds::assert_covered(&runs, &routine::coverage::REQUIRED);
+}
+
+#[test]
+#[ignore = "system: a long run that loads the machine"]
+fn corpus_of_other_faults() {
+    seeds::assert_passed(&run_corpus(include_str!("corpus/others.txt")));
 }
 
 /// Runs a few seeds that together replace, recover and back up the replicated database.

@@ -10,7 +10,7 @@ use resources::types::id::TaskId;
 
 use super::{Parameters, SERVICE, index_of, revision_of};
 
-/// The counters that the seeds of the corpus must reach together.
+/// The counters that the seeds of `corpus/data.txt` must reach together.
 pub(crate) const REQUIRED: [&str; 29] = [
     "stops within the budget",
     "starts after a move",
