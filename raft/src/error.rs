@@ -305,6 +305,19 @@ pub enum FatalError {
         /// The peer address of the other process.
         address: String,
     },
+    /// The leader's log lacks an entry that this node has committed.
+    #[error(
+        "master {leader} leads without entry {index}, which this master has committed, so most \
+         masters have started on older copies of their disks than this one. Replace this master, \
+         or recover the cluster from it; see \"Masters that went back in time\" in \
+         docs/backups/restoring.md"
+    )]
+    Forked {
+        /// The leader.
+        leader: MasterId,
+        /// Index of this node's last committed entry.
+        index: u64,
+    },
     /// The consensus core stopped unexpectedly.
     #[error("consensus stopped: {0}")]
     Consensus(String),

@@ -14,6 +14,7 @@
 //! - `heartbeats.rs`: heartbeats over slow links
 //! - `confirmations.rs`: proof of leadership for linearizable reads
 //! - `acknowledged.rs`: detects followers that lost acknowledged entries
+//! - `forks.rs`: detects a leader that lacks committed entries
 //! - `round_trips.rs`: round-trip times
 //! - `tie_break.rs`: lets only one of two simultaneous candidates pass the pre-vote
 //! - `trials.rs`: tests whether a voter could carry a write, and finds lost large packets
@@ -28,6 +29,7 @@ mod client;
 mod commits;
 mod confirmations;
 mod digests;
+mod forks;
 mod forward;
 mod heartbeats;
 mod hello;

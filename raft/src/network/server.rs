@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::socket::{Origin, incoming};
 use super::{
     CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Mailbox, STREAM_WINDOW,
-    Trials, transfer,
+    Trials, forks, transfer,
 };
 use crate::adapter::codec;
 use crate::adapter::codec::{DecodeError, check_version};
@@ -231,6 +231,7 @@ impl<M: Machine> PeerService<M> {
             };
             match codec::append_from_wire::<M>(message) {
                 Ok(request) => {
+                    forks::check(&backlog.raft, &request).map_err(|it| fatal.fatal(&it)).ok()?;
                     // Buffered messages from a closed connection do not show that the leader is
                     // alive.
                     if caller.connection.is_open() {

@@ -19,6 +19,7 @@ mod divergence;
 mod failover;
 mod fault_profile;
 mod field_reports;
+mod forks;
 mod links;
 mod machine;
 mod moves;

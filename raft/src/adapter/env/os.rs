@@ -178,7 +178,9 @@ pub struct AbortProcess;
 
 impl FatalHook for AbortProcess {
     fn fatal(&self, error: &FatalError) {
-        if let FatalError::Wiped(_) | FatalError::Duplicate { .. } = error {
+        if let FatalError::Wiped(_) | FatalError::Duplicate { .. } | FatalError::Forked { .. } =
+            error
+        {
             // An operator error, not a crash.
             tracing::error!(name: "fatal", "{error}");
             std::process::exit(1);
