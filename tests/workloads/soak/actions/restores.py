@@ -5,6 +5,7 @@ from pathlib import Path
 
 import installed
 from commands import ask, execute, must
+from hosts import require
 from installed import MASTER_DIR
 from journal import Violation
 from machines import MASTER
@@ -138,13 +139,24 @@ def lose_all_master_machines(step):
     step.later(*join_the_others(cluster, others), *agents)
 
 
+def count_forks(host):
+    """A master exits with this message if the leader lacks an entry that it has committed."""
+    return Path(f"{host}-{MASTER}.log").read_bytes().count(b"leads without entry")
+
+
 @kind
 def revert_masters(step):
-    """All masters go back to images of their disks."""
+    """All masters go back to images of their disks, which are not from the same instant."""
     cluster = step.cluster
     step.lock("masters")
     last_call, issued = cluster.client.last, cluster.issued
-    images = {host: installed.copy_disk(host) for host in cluster.masters}
+    *others, newest = cluster.masters
+    images = {host: installed.copy_disk(host) for host in others}
+    # The last image then has further calls, and its master misses the election.
+    is_late = step.rng.random() < 1 / 3
+    step.linger(1 if is_late else 0)
+    images[newest] = installed.copy_disk(newest)
+    forks = {host: count_forks(host) for host in images}
 
     def revert():
         for host in images:
@@ -153,6 +165,19 @@ def revert_masters(step):
         cluster.are_masters_reverted = True
         for host, image in images.items():
             cluster.replace_disk(host, MASTER_DIR, image)
-            cluster.power_on(host)
+            if host in others or not is_late:
+                cluster.power_on(host)
 
-    step.later(revert, lambda: ask("restore status"))
+    def replace_the_newer_master():
+        servers = cluster.servers()
+        for host in images:
+            if count_forks(host) > forks[host]:
+                cluster.systemctl("stop", host)
+                for stage in add_master(cluster, host, f"--replaces {servers[host]['id']}"):
+                    stage()
+                forks[host] = count_forks(host)
+        require(all(it.get("lag") == 0 for it in servers.values()), "a master is behind")
+        require_voters(cluster)
+
+    boot = partial(cluster.power_on, newest)
+    step.later(revert, lambda: ask("restore status"), boot, replace_the_newer_master)
