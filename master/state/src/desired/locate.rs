@@ -142,14 +142,17 @@ impl Planner<'_> {
         };
         let (live, old) = (holders(false), holders(true));
         all.retain(|it| live.is_empty() || live.contains(&it.0.id) || !old.contains(&it.0.id));
-        // If the current volumes are lost, ignore that source too. Otherwise their backups could be
-        // restored only on the source, which refuses them because its old copies have the same ids.
+        // If the current volumes are lost, ignore that source too, and the target of an unfinished
+        // move. Otherwise their backups could be restored only there, beside copies with their ids.
         let is_former_home = |agent: &Agent| {
             let mut parts = all.iter().filter(|it| it.0.id == agent.id).map(|it| it.1);
-            let is_replaced = |it| self.draft.copy_of(agent, it).replaced_at.is_some();
+            let is_left_over = |it| {
+                self.draft.copy_of(agent, it).replaced_at.is_some()
+                    || (agent.is_trashed(it) && self.draft.record_of(agent, it).loss.is_some())
+            };
             !live.contains(&agent.id)
                 && parts.clone().all(|it| it.name == "disk")
-                && parts.any(is_replaced)
+                && parts.any(is_left_over)
         };
         if all.iter().all(|it| is_former_home(it.0)) {
             all.clear();

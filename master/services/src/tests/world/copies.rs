@@ -35,6 +35,7 @@ pub(crate) fn report(lost: &State, holder: &Agent, volume: &Resource) -> CopyRep
     let mut stamp = CopyStamp {
         parents: parents.collect(),
         used_seq: holder.confirmed_seq,
+        uid: lost.record_of(holder, volume).uid,
         is_moved_away: lost.level() >= level::MOVED_AWAY
             && lost.copy_of(holder, volume).is_left_by_move(),
         ..CopyStamp::default()
