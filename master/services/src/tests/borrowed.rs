@@ -87,6 +87,28 @@ fn an_instance_that_gets_other_data_leaves_the_volume_and_does_not_return() {
     }
 }
 
+#[test]
+fn a_service_that_is_created_again_leaves_the_id_of_the_volume_that_it_had_borrowed() {
+    let keys = policy(&json!({}));
+    let mut world = borrowing(&keys);
+    world.back_up();
+    world.start_job(RESTORE).unwrap();
+    world.complete_jobs();
+    run(&mut world, ServiceAction::Delete { deletes_volumes: false });
+    let disk = world.state.clone();
+    world.apply(CommandKind::MarkGone { agent_id: agent(0) });
+    world.settle();
+    assert!(world.state.service("db").is_none());
+    world.apply(CommandKind::AdoptGone { agent_id: agent(0) });
+    world.register(&disk, 0, false);
+    world.deploy(&keys);
+    assert_eq!(used(&world), "c-S0/db-0-data.2");
+
+    world.back_up();
+    world.recover_and_return();
+    assert_eq!(used(&world), "c-S1/db-0-data.2");
+}
+
 /// Returns restored masters that do not know of the instance's recovery, and the lost state.
 fn recovered_after_the_backup() -> (World, State) {
     let mut world = borrowing(&policy(&json!({})));

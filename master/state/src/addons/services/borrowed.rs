@@ -268,10 +268,16 @@ impl State {
             }
             for index in 0..service.desired() {
                 let slot = (index, definition.role.clone(), volume.name.clone());
-                if let Some((id, agent_id, None)) = self.find_loan(service, &holdings, &slot)
-                    && !service.borrowed.contains_key(&slot)
-                    && !service.has_volume(self, &holdings, &slot)
-                {
+                let found = self.find_loan(service, &holdings, &slot);
+                let found = found.filter(|_| !service.borrowed.contains_key(&slot));
+                let Some((id, agent_id, obstacle)) = found else { continue };
+                if service.has_volume(self, &holdings, &slot) {
+                    // The record of a deleted service, which had the loan, ends with its agents.
+                    let is_forgotten = old.is_none() && self.level >= level::ENDED_LOANS;
+                    if is_forgotten && service.borrowed.len() < BORROWED_MAX {
+                        service.borrowed.insert(slot, Loan::Ended);
+                    }
+                } else if obstacle.is_none() {
                     holdings.add_loan(self, service, &slot);
                     service.borrowed.insert(slot, Loan::Current);
                     taken.push(Code::Borrows(definition.instance_name(index), id, agent_id));
