@@ -1,7 +1,7 @@
 //! Detects a leader that lacks entries which this node has committed. Raft excludes that, unless a
 //! majority has gone back to copies of its disks that are older than this node's.
 //!
-//! openraft takes every entry up to the commit index for one that it has. The node would thus
+//! openraft assumes that every entry up to the commit index matches its own. The node would thus
 //! acknowledge the leader's entries without storing them, and serve the state of another history.
 
 use openraft::async_runtime::WatchReceiver;

@@ -188,5 +188,5 @@ pub const GONE_IN_DOUBT: u32 = VOLUME_RECORDS;
 pub const OUTDATED_USES: u32 = VOLUME_RECORDS;
 /// An instance is not placed while an agent that claims to be ahead may have resources of it.
 pub const CLAIMED_INSTANCES: u32 = VOLUME_RECORDS;
-/// A new service that finds its own volume beside one to borrow never takes the id of the latter.
+/// A service that is created again does not reuse the id of a volume that it had borrowed.
 pub const ENDED_LOANS: u32 = VOLUME_RECORDS;

@@ -272,7 +272,7 @@ impl State {
                 let found = found.filter(|_| !service.borrowed.contains_key(&slot));
                 let Some((id, agent_id, obstacle)) = found else { continue };
                 if service.has_volume(self, &holdings, &slot) {
-                    // The record of a deleted service, which had the loan, ends with its agents.
+                    // The loan was on the record of a deleted service, removed with its last agent.
                     let is_forgotten = old.is_none() && self.level >= level::ENDED_LOANS;
                     if is_forgotten && service.borrowed.len() < BORROWED_MAX {
                         service.borrowed.insert(slot, Loan::Ended);
