@@ -106,8 +106,13 @@ impl Planner<'_> {
         expected.extend(parent.map(|it| self.agent(it.1)));
         let there = expected.iter().flat_map(|it| self.catalog.parts_on(&subject, &it.id));
         let mut all = self.current(item, there.collect())?;
-        if all.is_empty() {
-            all = self.current(item, self.elsewhere(item, parent))?;
+        // The disk that has stayed on a former home is the item only if the file names that agent,
+        // and no other has the item.
+        if self.is_left_over(&all) {
+            let found = self.current(item, self.elsewhere(item, parent))?;
+            if !self.is_left_over(&found) {
+                all = found;
+            }
         }
         let Some(&(agent, first)) = all.first() else { return Ok(None) };
         if let Some((other, _)) = all.iter().find(|(other, it)| {
@@ -142,22 +147,22 @@ impl Planner<'_> {
         };
         let (live, old) = (holders(false), holders(true));
         all.retain(|it| live.is_empty() || live.contains(&it.0.id) || !old.contains(&it.0.id));
-        // If the current volumes are lost, ignore that source too, and the target of an unfinished
-        // move. Otherwise their backups could be restored only there, beside copies with their ids.
-        let is_former_home = |agent: &Agent| {
-            let mut parts = all.iter().filter(|it| it.0.id == agent.id).map(|it| it.1);
-            let is_left_over = |it| {
-                self.draft.copy_of(agent, it).replaced_at.is_some()
-                    || (agent.is_trashed(it) && self.draft.record_of(agent, it).loss.is_some())
-            };
-            !live.contains(&agent.id)
-                && parts.clone().all(|it| it.name == "disk")
-                && parts.any(is_left_over)
-        };
-        if all.iter().all(|it| is_former_home(it.0)) {
-            all.clear();
-        }
         Ok(all)
+    }
+
+    /// Returns whether each agent has only disk around an old copy, such as the source of a move or
+    /// the target of an unfinished one. If that counted as the home of lost volumes, their backups
+    /// could be restored only there, beside copies with their ids.
+    fn is_left_over(&self, all: &Parts<'_>) -> bool {
+        let is_old = |agent: &Agent, it: &Resource| {
+            self.draft.copy_of(agent, it).replaced_at.is_some()
+                || (agent.is_trashed(it) && self.draft.record_of(agent, it).loss.is_some())
+        };
+        all.iter().all(|&(agent, part)| {
+            part.name == "disk"
+                && (!part.is_persistent_volume() || agent.is_trashed(part))
+                && all.iter().any(|it| it.0.id == agent.id && is_old(agent, it.1))
+        })
     }
 
     /// Returns the copies that no item selects with `agent`.
