@@ -82,7 +82,20 @@ def matches_definitions(cluster):
     expect("reserved memory", reserved, sum(it["resources"]["mem"] for it in wanted.values()))
 
 
-def file_applies_unchanged():
+def destroy_borrowed_copies(cluster):
+    """A borrowed volume keeps its id, so a copy that a restore of the masters has put in the trash
+    prevents a move there. Once the instance has its own volume, it also keeps the file from creating
+    the declared one. Both refusals ask the operator to destroy the copy."""
+    volumes = ask("volume list")
+    is_left = any(it["id"].startswith(f"{BORROWED}.") for it in volumes)
+    for it in volumes if is_left or owner_of(BORROWED) in cluster.wanted() else []:
+        if it["id"] == BORROWED and is_trashed(it) and it.get("move_id") is None:
+            flags = "--lost --yes" if it["unavailable"] else "--yes"
+            cluster.attempt(f"volume destroy {it['agent_id']}/{it['role']}/{BORROWED} {flags}")
+
+
+def file_applies_unchanged(cluster):
+    destroy_borrowed_copies(cluster)
     # The first run may still have to grow a volume that was in use.
     must(f"apply -f {FILE} --wait")
     must(f"apply -f {FILE} --check")
@@ -91,11 +104,6 @@ def file_applies_unchanged():
 def is_spread_and_movable(cluster):
     """Nothing that earlier jobs have left on a host may keep an instance from moving there."""
     serving = {name: it for name, it in cluster.data.serving().items() if name in cluster.wanted()}
-    # A borrowed volume keeps its id. So the operator must destroy the copies that a restore of the
-    # masters has put in the trash, as the manual says.
-    for it in ask("volume list") if owner_of(BORROWED) in serving else []:
-        if it["id"] == BORROWED and is_trashed(it) and it.get("move_id") is None:
-            cluster.attempt(f"volume destroy {it['agent_id']}/{it['role']}/{BORROWED} --yes")
     for name in serving:
         used = [run.host for other, run in serving.items() if service_of(other) == service_of(name)]
         require(len(used) == len(set(used)), f"{service_of(name)} runs on {used}")

@@ -120,7 +120,7 @@ class Run:
         log("settle")
         self.await_health()
         log("all is well")
-        self.check(checks.file_applies_unchanged)
+        self.check(checks.file_applies_unchanged, cluster)
         self.check(checks.is_spread_and_movable, cluster)
         before = {it: self.data.latest.get(it) for it in VOLUMES}
         self.check(checks.takes_writes, cluster, before)
